@@ -6622,6 +6622,9 @@ func sizeQueueDelivery(m *internalv1.QueueDelivery) int {
 		return 0
 	}
 	n := len(unknownOfQueueDelivery.get(m))
+	if m.AttemptEndMs != 0 {
+		n += 1 + protowire.SizeVarint(uint64(m.AttemptEndMs))
+	}
 	if m.Retried {
 		n += 1 + 1
 	}
@@ -6642,6 +6645,9 @@ func encodeQueueDelivery(e *encoder, m *internalv1.QueueDelivery) {
 		return
 	}
 	e.raw(unknownOfQueueDelivery.get(m))
+	if m.AttemptEndMs != 0 {
+		e.varintField(40, uint64(m.AttemptEndMs))
+	}
 	if m.Retried {
 		e.varintField(32, protowire.EncodeBool(m.Retried))
 	}
@@ -6677,6 +6683,8 @@ func decodeQueueDelivery(b []byte, m *internalv1.QueueDelivery, depth int, borro
 			m.WakeMs = number
 		case 32:
 			m.Retried = number != 0
+		case 40:
+			m.AttemptEndMs = number
 		default:
 			if size < 0 || !merge(b[:size], m, depth) {
 				return false
@@ -6890,6 +6898,9 @@ func sizeJobRecord(m *internalv1.JobRecord) int {
 		return 0
 	}
 	n := len(unknownOfJobRecord.get(m))
+	if m.Summary != nil {
+		n += 2 + protowire.SizeBytes(proto.Size(m.Summary))
+	}
 	if m.Cause != 0 {
 		n += 2 + protowire.SizeVarint(uint64(m.Cause))
 	}
@@ -6955,6 +6966,11 @@ func encodeJobRecord(e *encoder, m *internalv1.JobRecord) {
 		return
 	}
 	e.raw(unknownOfJobRecord.get(m))
+	if m.Summary != nil {
+		end := e.start
+		e.other(m.Summary)
+		e.prefix(162, end)
+	}
 	if m.Cause != 0 {
 		e.varintField(152, uint64(m.Cause))
 	}
@@ -7084,6 +7100,9 @@ func unknownJobRecord(found []protoreflect.Message, m *internalv1.JobRecord) []p
 	}
 	if len(unknownOfJobRecord.get(m)) > 0 {
 		found = append(found, m.ProtoReflect())
+	}
+	if m.Summary != nil {
+		found = unknownOther(found, m.Summary.ProtoReflect())
 	}
 	for i := len(m.Failures) - 1; i >= 0; i-- {
 		found = unknownOther(found, m.Failures[i].ProtoReflect())

@@ -19,7 +19,12 @@ import (
 )
 
 // plainJob holds the fields of a plain HTTP response about a job, and the name of the job's queue.
-type plainJob struct{ queue, ID, Handle, State, Result, Reason string }
+type plainJob struct {
+	queue, ID, Handle, State, Result, Reason string
+
+	Summary  struct{ Arguments string }
+	Failures []struct{ Error string }
+}
 
 func (c curl) trackJobs(t *testing.T, name string) {
 	t.Helper()
@@ -82,6 +87,23 @@ func TestJobsDeliveredByWebhookHaveResultsAndCanBeCanceled(t *testing.T) {
 	})
 }
 
+func TestTimeLimitCancelsAHangingWebhookRequest(t *testing.T) {
+	inprocess.Test(t, func(t *testing.T) {
+		dev := process.Dev(t)
+		c, u := curlOf(dev), newPushUser(t, dev.Info.APIURL, dev.Info.APIKey, "")
+		r := newPushReceiver(t, func(ctx context.Context, _ http.ResponseWriter, _ *pushed) { <-ctx.Done() })
+		c.post(t, "flotilla.v1.QueueService/SetQueue",
+			`{"queue": "q", "settings": {"jobRetention": "3600s", "attemptTimeout": "5s", "deliveriesMax": 2, "deadLetterQueue": "dead"}}`).ok(t)
+		u.set(&flotillav1.PushSettings{Url: r.url, Timeout: durationpb.New(30 * time.Minute)})
+
+		j := c.awaitJob(t, c.sendJob(t, "q", "hangs"))
+		require.Equal(t, "dead", j.State)
+		require.Len(t, j.Failures, 2)
+		require.Contains(t, j.Failures[0].Error, "time limit")
+		require.Eventually(t, func() bool { return r.running.Load() == 0 }, time.Minute, 100*time.Millisecond)
+	})
+}
+
 func TestSendOnlyAPIKeyCanWaitForItsOwnJobButNotLookItUpByID(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		c := curlOf(process.Dev(t))
@@ -97,6 +119,8 @@ func TestSendOnlyAPIKeyCanWaitForItsOwnJobButNotLookItUpByID(t *testing.T) {
 		receipt := c.do(t, http.MethodPost, "/v1/queues/q/receive", "").ok(t).header.Get("Flotilla-Receipt")
 		c.delete(t, "/v1/queues/q/messages/"+j.ID+"?running=true")
 		require.Equal(t, "canceled", sender.awaitJob(t, j).State)
+		require.Empty(t, sender.awaitJob(t, j).Summary.Arguments)
+		require.Equal(t, "a", c.awaitJob(t, j).Summary.Arguments)
 		commit := c.post(t, "flotilla.v1.KVService/Txn", `{"success": [{"put": {"key": "aw=="}}, {"ackMessages": {"queue": "q", "receipts": ["`+receipt+`"]}}]}`)
 		require.Contains(t, commit.body, "RECEIPT_STALE")
 		require.Equal(t, http.StatusNotFound, c.do(t, http.MethodGet, "/v1/kv/k", "").status)

@@ -127,6 +127,20 @@ func queueRequestCases() []worstCase {
 			},
 		},
 		{
+			name: "redrive of one source among other messages", n: 300, full: 200_000,
+			bounds: bounds{"RedriveMessages": work.EntryUnits + largeSlice},
+			run: func(s *shard, n int) {
+				s.send(n, grouped)
+				s.measure()
+				req := &flotillav1.RedriveMessagesRequest{Queue: "q", Source: "other"}
+				for more := true; more; {
+					page := call[*flotillav1.RedriveMessagesResponse](s, req)
+					more, req.PageToken = page.GetMore(), page.GetNextPageToken()
+				}
+				s.requireReady("q", n)
+			},
+		},
+		{
 			name: "redrive of large messages without a source", n: 2, full: 1000,
 			bounds: bounds{"RedriveMessages": work.EntryUnits + largeSlice},
 			run: func(s *shard, n int) {

@@ -27,6 +27,15 @@ type jobStatus struct {
 	ResultBase64   []byte       `json:"result_base64,omitempty" doc:"The result, if it is not UTF-8."`
 	Reason         string       `json:"reason,omitempty" doc:"Why the job was canceled, or why the result of a push request was not stored."`
 	ReplacedBy     string       `json:"replaced_by,omitempty" doc:"The ID of the message that replaced the job."`
+	Summary        *jobSummary  `json:"summary,omitempty" doc:"What the job was sent with, if the caller may read the queue's messages."`
+}
+
+type jobSummary struct {
+	Kind            string `json:"kind,omitempty" doc:"The job's kind."`
+	Group           string `json:"group,omitempty" doc:"The message group ID."`
+	Arguments       string `json:"arguments,omitempty" doc:"Up to 256 bytes from the start of the body, if they are UTF-8."`
+	ArgumentsBase64 []byte `json:"arguments_base64,omitempty" doc:"The same bytes, if they are not UTF-8."`
+	ArgumentsSize   uint32 `json:"arguments_size" doc:"The size of the whole body in bytes."`
 }
 
 type jobFailure struct {
@@ -54,6 +63,10 @@ func (h *Handler) getJob(w http.ResponseWriter, r *http.Request, t target) error
 	}
 	status.Progress, status.ProgressBase64 = text(j.GetProgress())
 	status.Result, status.ResultBase64 = text(j.GetResult())
+	if s := j.GetSummary(); s != nil {
+		status.Summary = &jobSummary{Kind: s.GetKind(), Group: s.GetGroup(), ArgumentsSize: s.GetArgumentsSize()}
+		status.Summary.Arguments, status.Summary.ArgumentsBase64 = text(s.GetArguments())
+	}
 	for _, f := range j.GetFailures() {
 		status.Failures = append(status.Failures, jobFailure{Attempt: f.GetAttempt(), FailedAt: f.GetFailedAt().AsTime(), Error: f.GetError()})
 	}

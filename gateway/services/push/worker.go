@@ -278,6 +278,9 @@ func (w *worker) start(ctx context.Context, r *request, m *flotillav1.Message, d
 	to := w.target.endpoint
 	w.running.Go(func() {
 		defer cancel()
+		if limit := m.GetAttemptTimeout(); limit != nil { // the shard has failed the attempt by then
+			defer time.AfterFunc(limit.AsDuration(), cancel).Stop()
+		}
 		id := webhook.ID(w.location(w.ns)+"/"+w.id.name, m.GetId())
 		attempt, result := w.deliver(ctx, to, id, webhook.NewEnvelope(w.ns.name, w.id.name, m))
 		r.result.Attempt, r.result.DelayMs = attempt, uint64(max(result.RetryAfter, result.Defer, result.Remaining).Milliseconds())

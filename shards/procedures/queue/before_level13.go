@@ -17,6 +17,15 @@ func predatesReadyTimes(tx procedure.Tx) bool { return tx.Level() < 13 }
 // predatesParking reports whether receives neither prefetch nor record that they were retried.
 func predatesParking(tx procedure.Tx) bool { return tx.Level() < LevelParking }
 
+// predatesAttemptTimeouts reports whether QueueSettings.attempt_timeout is ignored.
+func predatesAttemptTimeouts(tx procedure.Tx) bool { return tx.Level() < LevelAttemptTimeouts }
+
+// predatesRedriveBySource reports whether RedriveMessagesRequest.source is ignored.
+func predatesRedriveBySource(tx procedure.Tx) bool { return tx.Level() < levelRedriveBySource }
+
+// predatesJobSummaries reports whether a job's record has no summary, and keeps only the beginning of a long failure reason.
+func predatesJobSummaries(tx procedure.Tx) bool { return tx.Level() < 13 }
+
 // predatesJobShares reports whether a namespace with too many finished jobs evicts the oldest, whichever queue they belong to.
 func predatesJobShares(tx procedure.Tx) bool { return tx.Level() < 13 }
 

@@ -99,6 +99,9 @@ func resume(tx procedure.Tx, req *flotillav1.ResumeGroupRequest) (*flotillav1.Re
 }
 
 func redrive(tx procedure.Tx, req *flotillav1.RedriveMessagesRequest) (*flotillav1.RedriveMessagesResponse, error) {
+	if req.GetSource() != "" && !predatesRedriveBySource(tx) {
+		return redriveSource(tx, req)
+	}
 	s := &session{tx: tx}
 	dead := s.open(req.GetQueue())
 	response := &flotillav1.RedriveMessagesResponse{}
@@ -124,11 +127,7 @@ func redrive(tx procedure.Tx, req *flotillav1.RedriveMessagesRequest) (*flotilla
 			continue
 		}
 		to := s.open(name)
-		err := to.checkNotFull()
-		if req.GetExisting() && to.version() == 0 && !predatesVersions(tx) {
-			err = errNoTarget
-		}
-		if err != nil {
+		if err := to.checkRedriveTarget(req); err != nil {
 			if response.GetMoved() == 0 {
 				return nil, err
 			}
@@ -147,6 +146,15 @@ func redrive(tx procedure.Tx, req *flotillav1.RedriveMessagesRequest) (*flotilla
 	response.More = len(dead.GetRings()) > 0
 	s.save()
 	return response, nil
+}
+
+// checkRedriveTarget returns an error if a redrive cannot add a message to the queue.
+func (q *queue) checkRedriveTarget(req *flotillav1.RedriveMessagesRequest) error {
+	err := q.checkNotFull()
+	if req.GetExisting() && q.version() == 0 && !predatesVersions(q.tx) {
+		return errNoTarget
+	}
+	return err
 }
 
 // sendBack moves a dead-lettered message from q to another queue. The caller must already have removed the message from q.

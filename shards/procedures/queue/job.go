@@ -3,7 +3,6 @@ package queue
 import (
 	"cmp"
 	"slices"
-	"strings"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -16,7 +15,6 @@ const ResultBytesMax = 16 << 10
 const (
 	progressBytesMax = 1 << 10
 	failuresMax      = 5
-	failureBytesMax  = 512
 	// jobUnits is the work of decoding and encoding a record, or of computing a handle.
 	jobUnits = 4
 )
@@ -64,6 +62,7 @@ func (q *queue) newJob(sent *flotillav1.NewMessage, m *flotillav1.Message) *job 
 	m.Tracked = true
 	j := &job{id: m.GetId(), JobRecord: &internalv1.JobRecord{
 		Queue: q.name, Secret: q.secretFor(m.GetId()), SentMs: q.tx.TimeMS(), RetentionMs: ms(q.GetSettings().GetJobRetention()),
+		Summary: summarize(q.tx, m),
 	}}
 	if sent.GetDedupId() != "" || sent.GetUniqueKey() != "" {
 		j.ContentHash = q.contentHash(sent, q.comparedBody(sent, q.tx))
@@ -139,8 +138,7 @@ func (q *queue) jobReturned(id uint64, why redelivery) {
 		failure := jobReasonBeforeLevel13(q.tx, why.reason)
 		j.Failures = append(j.GetFailures()[max(0, len(j.GetFailures())+1-failuresMax):], &flotillav1.JobFailure{
 			Attempt: j.GetAttempts(), StartedAt: procedure.Time(j.GetStartedMs()), FailedAt: procedure.Time(q.tx.TimeMS()),
-			Error: strings.ToValidUTF8(failure.text[:min(len(failure.text), failureBytesMax)], ""), // half a character could not be encoded
-			Cause: failure.cause,
+			Error: shortenFailure(q.tx, failure.text), Cause: failure.cause,
 		})
 	}
 	q.saveJob(j)

@@ -103,7 +103,7 @@ func (j *job) describe() *flotillav1.Job {
 		Id: j.id, Queue: j.GetQueue(), State: j.GetState(), Attempts: j.GetAttempts(), Failures: j.GetFailures(),
 		SentAt: timeIfSet(j.GetSentMs()), StartedAt: timeIfSet(j.GetStartedMs()), FinishedAt: timeIfSet(j.GetFinishedMs()),
 		Progress: j.GetProgress(), Result: j.GetResult(), Reason: j.GetReason(), Cause: j.GetCause(), ReplacedBy: j.GetReplacedBy(),
-		DueAt: timeIfSet(j.retryMS),
+		DueAt: timeIfSet(j.retryMS), Summary: j.GetSummary(),
 	}
 	if j.GetLife() != 0 {
 		described.CurrentQueue = j.currentQueue()

@@ -92,7 +92,7 @@ func TestJobKeepsItsIDThroughRetriesAndRedrive(t *testing.T) {
 	require.Equal(t, jobDead, j.GetState())
 	require.Equal(t, "dead", j.GetCurrentQueue())
 	require.Len(t, j.GetFailures(), 5)
-	require.Equal(t, strings.Repeat("€", 170), j.GetFailures()[0].GetError())
+	require.Equal(t, strings.Repeat("€", 64)+" … "+strings.Repeat("€", 105), j.GetFailures()[0].GetError())
 	require.Equal(t, "the visibility timeout expired", j.GetFailures()[4].GetError())
 
 	n.pass(2 * jobRetention) // the job's record is kept for as long as its dead letter exists

@@ -12,9 +12,12 @@ import (
 // handler of another message could crash the consumer first.
 
 // allowsPrefetch reports whether the queue's settings allow prefetching. A prefetched message would block its FIFO group, take
-// another consumer's share of a limit, or use up its only attempt.
+// another consumer's share of a limit, or use up its only attempt or its time limit.
 func (q *queue) allowsPrefetch() bool {
 	s := q.GetSettings()
+	if q.attemptTimeoutMS() > 0 {
+		return false
+	}
 	return !predatesParking(q.tx) && !s.GetFifo() && s.GetDeliveriesMax() != 1 && q.bounds() == bounds{} && q.groupBounds() == bounds{}
 }
 

@@ -23,8 +23,10 @@ func present(response proto.Message, permissions tenancy.Permissions, namespace 
 		explainMessages(r.GetMessage())
 	case *flotillav1.GetJobResponse:
 		explainJobs(r.GetJob())
+		hideSummaries(permissions, namespace, r.GetJob())
 	case *flotillav1.ListJobsResponse:
 		explainJobs(r.GetJobs()...)
+		hideSummaries(permissions, namespace, r.GetJobs()...)
 	case *flotillav1.GetQueueResponse:
 		hideDead(permissions, namespace, r.GetQueue())
 	case *flotillav1.ListQueuesResponse:

@@ -45,6 +45,12 @@ func Procedure() *procedure.Procedure {
 
 	setting := accessed(declare(6, manages, checkSet), setAccess)
 	setting.Fills, setting.Fill = setsTracking, fillHandleKey
+	setting.LevelOf = func(req *flotillav1.SetQueueRequest) uint32 {
+		if req.GetSettings().GetAttemptTimeout() != nil {
+			return LevelAttemptTimeouts
+		}
+		return 0
+	}
 	return &procedure.Procedure{
 		ID: ID,
 		Ops: []*procedure.Op{
@@ -57,7 +63,7 @@ func Procedure() *procedure.Procedure {
 			procedure.Write(declare(5, receives, checkExtend).FreeingSpace(), extend),
 			procedure.Write(setting, set),
 			procedure.Write(declare(7, manages, checkNamed[*flotillav1.PurgeQueueRequest]).FreeingSpace(), purge),
-			procedure.Write(accessed(declare(8, receives, checkRedrive), redriving), redrive),
+			procedure.Write(declareRedrive(8), redrive),
 			procedure.Write(declare(9, manages, checkResume), resume),
 			procedure.Wait(declare(10, receives, checkAwait), func(req *flotillav1.AwaitMessagesRequest) []byte { return stateKey(req.GetQueue()) }, await),
 			procedure.Read(declare(11, receives, checkNamed[*flotillav1.GetQueueRequest]).Inspecting(), get),
@@ -68,7 +74,7 @@ func Procedure() *procedure.Procedure {
 				func(req *flotillav1.CancelMessageRequest, found []byte) { req.FoundAt = found }), cancel),
 			procedure.Write(searching(declare(16, receives, checkReschedule),
 				func(req *flotillav1.RescheduleMessageRequest, found []byte) { req.FoundAt = found }), reschedule),
-			procedure.Write(searching(accessed(declare(17, receives, checkRedriveOne), redriving),
+			procedure.Write(searching(accessed(declare(17, receives, checkRedriveOne), redrivingOne),
 				func(req *flotillav1.RedriveMessageRequest, found []byte) { req.FoundAt = found }), redriveOne),
 			procedure.Internal(procedure.WriteOnceReady(declareChangePush(18), changePushRetries(), changePush)),
 			procedure.Internal(procedure.Read(declare(19, receives, checkNamed[*internalv1.ReadPushRequest]).Inspecting(), readPush)),
@@ -142,11 +148,15 @@ func leaving(req *flotillav1.SendMessagesRequest) []procedure.Access {
 // redriving returns the extra permission that a redrive of dead letters needs. The caller must be allowed to send to the target
 // queue. If the request names no target, each message returns to the queue that it came from, so the caller must be allowed to
 // send to all queues.
-func redriving[R interface{ GetTo() string }](req R) []procedure.Access {
-	if req.GetTo() == "" {
+func redriving(to string) []procedure.Access {
+	if to == "" {
 		return []procedure.Access{{Action: sends, Names: tenancy.AllKeys()}}
 	}
-	return []procedure.Access{procedure.On(sends, req.GetTo())}
+	return []procedure.Access{procedure.On(sends, to)}
+}
+
+func redrivingOne(req *flotillav1.RedriveMessageRequest) []procedure.Access {
+	return redriving(req.GetTo())
 }
 
 // awaitAfter returns the request with which the gateway waits for messages after a receive has found none. It returns nil if the

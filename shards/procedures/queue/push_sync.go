@@ -120,7 +120,7 @@ func (q *queue) receivePushed(req *internalv1.SyncPushRequest) (*internalv1.Sync
 		return response, nil
 	}
 
-	d := &delivery{q.tx.NextToken(), &internalv1.QueueDelivery{WakeMs: q.tx.ClockMS() + q.pushVisibilityMS()}}
+	d := q.newDelivery(0, q.pushVisibilityMS())
 	capacity, size := int(req.GetWeightMax()), 0
 	for looked := 0; len(d.GetMessages()) < limit && size < answerBytesMax && !q.receiveDone(looked, limit); looked++ {
 		l := q.front()

@@ -41,8 +41,7 @@ func (q *queue) describe() *flotillav1.Queue {
 // queue needs no check, because its name begins with the queue's own name.
 func ShowsDead(permissions tenancy.Permissions, namespace string, q *flotillav1.Queue) bool {
 	name := q.GetSettings().GetDeadLetterQueue()
-	letters := tenancy.OneKey([]byte(name))
-	return name == "" || permissions.Allow(receives, namespace, letters) || permissions.Allow(tenancy.ActionInspect, namespace, letters)
+	return name == "" || mayRead(permissions, namespace, name)
 }
 
 // servableLanes iterates over the lanes that have messages to deliver, roughly in delivery order. It yields at most the given

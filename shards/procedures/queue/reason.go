@@ -11,6 +11,8 @@ const (
 	causeNacked     = flotillav1.QueueCause_QUEUE_CAUSE_NACKED
 	causePurged     = flotillav1.QueueCause_QUEUE_CAUSE_PURGED
 	causeReplaced   = flotillav1.QueueCause_QUEUE_CAUSE_REPLACED
+
+	causeAttemptTimedOut = flotillav1.QueueCause_QUEUE_CAUSE_ATTEMPT_TIMED_OUT
 )
 
 // A reason says why a message was returned or a job was canceled. It is either a caller's text, or a code for which the gateway
@@ -33,6 +35,8 @@ func (r reason) sentence() string {
 		return "the consumer's lease ended"
 	case causeTimedOut:
 		return "the visibility timeout expired"
+	case causeAttemptTimedOut:
+		return "the attempt exceeded its time limit"
 	case causeNacked:
 		return "it was nacked without a reason"
 	case causePurged:

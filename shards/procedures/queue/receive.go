@@ -74,7 +74,7 @@ func receive(tx procedure.Tx, req *flotillav1.ReceiveMessagesRequest) (*flotilla
 		return response, nil
 	}
 
-	d := &delivery{tx.NextToken(), &internalv1.QueueDelivery{Lease: req.GetLease(), WakeMs: tx.ClockMS() + q.visibilityMS(req.GetVisibility())}}
+	d := q.newDelivery(req.GetLease(), q.visibilityMS(req.GetVisibility()))
 	limit, bytes := int(min(uint64(limit), left)), 0
 	var how manner
 	if !predatesVersions(tx) {
@@ -87,7 +87,8 @@ func receive(tx procedure.Tx, req *flotillav1.ReceiveMessagesRequest) (*flotilla
 	var l *lane
 	run := 0 // the number of messages from lane l in this delivery
 	for looked := 0; len(d.GetMessages()) < limit && bytes < answerBytesMax && !q.receiveDone(looked, limit); looked++ {
-		if !how.runs || !q.runsOn(l, run) {
+		// The later messages of a run would use up their time limit before they start.
+		if !how.runs || d.GetAttemptEndMs() != 0 || !q.runsOn(l, run) {
 			l, run = q.front(), 0
 		}
 		if l == nil {
@@ -182,13 +183,13 @@ func (q *queue) deliver(l *lane, d *delivery, how manner) (_ *flotillav1.Message
 	}
 	d.Messages = append(d.Messages, given)
 	q.served(l)
-	return deliveredMessage(m, d.number, given), alone
+	return d.deliveredMessage(m, given, q.tx.ClockMS()), alone
 }
 
-// deliveredMessage returns a message as its receiver sees it, with the receipt and the delivery count.
-func deliveredMessage(m *internalv1.QueueMessage, delivery uint64, given *internalv1.QueueDelivered) *flotillav1.Message {
+// deliveredMessage returns a message as its receiver sees it, with the receipt, the time limit and the delivery count.
+func (d *delivery) deliveredMessage(m *internalv1.QueueMessage, given *internalv1.QueueDelivered, clockMS uint64) *flotillav1.Message {
 	told := m.GetMessage()
-	told.Receipt = receiptOf(delivery, given)
+	told.Receipt, told.AttemptTimeout = receiptOf(d.number, given), d.timeLeft(clockMS)
 	told.Deliveries++
 	date(told, given)
 	return told
@@ -208,6 +209,7 @@ func (q *queue) begin(d *delivery) error {
 			return err
 		}
 	}
+	d.WakeMs = d.firstDueMS()
 	q.tx.WakeAt(d.GetWakeMs(), q.timer(timerVisibility, d.number))
 	q.addRow(q.deliveryKey(d.number), d.QueueDelivery) // the number is new, so no row needs to be looked up
 	return nil
@@ -228,12 +230,13 @@ func recall(tx procedure.Tx, req *flotillav1.ReceiveMessagesRequest, kept *floti
 	response := &flotillav1.ReceiveMessagesResponse{}
 	q := openQueue(tx, req.GetQueue())
 	number, _, _ := ofReceipt(kept.GetMessages()[0].GetReceipt())
-	for _, given := range q.receipted(number) {
+	d, receipted := q.receipted(number)
+	for _, given := range receipted {
 		m := q.readMessage(q.messageKey(laneID{given.GetPriority(), given.GetGroup()}, given.GetPlace()))
-		response.Messages = append(response.Messages, deliveredMessage(m, number, given))
+		response.Messages = append(response.Messages, d.deliveredMessage(m, given, tx.ClockMS()))
 	}
 	if response.Over = len(response.GetMessages()) == 0; !response.GetOver() && !predatesParking(tx) {
-		d := q.delivery(number)
+		d = q.delivery(number)
 		d.Retried = true // see undoReceive
 		procedure.WriteRow(tx, q.deliveryKey(number), d.QueueDelivery)
 	}

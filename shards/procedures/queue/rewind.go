@@ -26,7 +26,8 @@ func issued(rows procedure.Reader, key []byte) (numbers []uint64, skipTo []byte)
 	if rest[0] > deliveryRows || q.GetLife() != life {
 		return nil, procedure.NumberedKey(contentRows, name, life+1, 0)
 	}
-	for _, given := range q.receipted(binary.BigEndian.Uint64(rest[1:])) {
+	_, receipted := q.receipted(binary.BigEndian.Uint64(rest[1:]))
+	for _, given := range receipted {
 		numbers = append(numbers, uint64(given.GetNumber()))
 	}
 	return numbers, nil

@@ -83,7 +83,8 @@ func checkLimits(s *flotillav1.QueueSettings) error {
 
 // CheckNewQueue returns the error that a request would get if its queue did not exist. It lets a client validate settings offline.
 func CheckNewQueue(req *flotillav1.SetQueueRequest) error {
-	return cmp.Or(checkSet(req), checkLimits(req.GetSettings()), checkTracking(req), checkNotes(req.GetNotes().GetNotes()))
+	return cmp.Or(checkSet(req), checkLimits(req.GetSettings()), checkTracking(req), checkAttemptTimeout(req.GetSettings()),
+		checkNotes(req.GetNotes().GetNotes()))
 }
 
 func checkTracking(req *flotillav1.SetQueueRequest) error {
@@ -111,6 +112,11 @@ func set(tx procedure.Tx, req *flotillav1.SetQueueRequest) (*flotillav1.SetQueue
 	}
 	if !predatesLimits(tx) {
 		if err := checkLimits(wanted); err != nil {
+			return nil, err
+		}
+	}
+	if !predatesAttemptTimeouts(tx) {
+		if err := checkAttemptTimeout(wanted); err != nil {
 			return nil, err
 		}
 	}

@@ -1,7 +1,6 @@
 package queue
 
 import (
-	"cmp"
 	"slices"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -162,13 +161,13 @@ func (q *queue) delivery(number uint64) *delivery {
 	return nil
 }
 
-// receipted returns the messages of a delivery whose receipts are valid.
-func (q *queue) receipted(number uint64) []*internalv1.QueueDelivered {
+// receipted returns a delivery, and those of its messages whose receipts are valid. The caller must not store the delivery.
+func (q *queue) receipted(number uint64) (*delivery, []*internalv1.QueueDelivered) {
 	d := q.delivery(number)
 	if d == nil || q.orphaned(d) {
-		return nil
+		return nil, nil
 	}
-	return slices.DeleteFunc(d.GetMessages(), (*internalv1.QueueDelivered).GetAcked)
+	return d, slices.DeleteFunc(d.GetMessages(), (*internalv1.QueueDelivered).GetAcked)
 }
 
 // goOn stores a delivery after some of its messages were settled or extended. It deletes the delivery if no messages remain.
@@ -178,7 +177,7 @@ func (q *queue) goOn(d *delivery) {
 		q.end(d)
 		return
 	}
-	first := slices.MinFunc(d.GetMessages(), byDue).GetDueMs()
+	first := d.firstDueMS()
 	// The timer is moved only if a message is now due earlier. If all messages are due later, the timer fires too early and is
 	// then set again.
 	if first < d.GetWakeMs() {
@@ -188,8 +187,6 @@ func (q *queue) goOn(d *delivery) {
 	}
 	procedure.WriteRow(q.tx, q.deliveryKey(d.number), d.QueueDelivery)
 }
-
-func byDue(a, b *internalv1.QueueDelivered) int { return cmp.Compare(a.GetDueMs(), b.GetDueMs()) }
 
 // end deletes the row of a delivery that has no messages left, and detaches the delivery from its lease.
 func (q *queue) end(d *delivery) {
@@ -322,7 +319,7 @@ func (q *queue) exhausted(m *internalv1.QueueMessage) bool {
 	return most > 0 && m.GetMessage().GetDeliveries() >= most+m.GetExcused()
 }
 
-// wakeVisibility returns a delivery's messages to the queue if their visibility timeout has expired.
+// wakeVisibility returns a delivery's messages to the queue if their visibility timeout or their time limit has expired.
 func (q *queue) wakeVisibility(number uint64) {
 	d := q.delivery(number)
 	if d == nil || q.orphaned(d) {
@@ -333,10 +330,12 @@ func (q *queue) wakeVisibility(number uint64) {
 	d.Messages = nil
 	for i, given := range all {
 		switch {
-		case given.GetDueMs() > q.tx.ClockMS(), i > len(d.GetMessages()) && procedure.SliceDone(q.tx):
+		case d.dueMS(given) > q.tx.ClockMS(), i > len(d.GetMessages()) && procedure.SliceDone(q.tx):
 			d.Messages = append(d.Messages, given)
 		case given.GetAcked():
 			q.ack(given)
+		case d.outOfTime(given):
+			q.redeliver(given, redelivery{reason: reason{cause: causeAttemptTimedOut}})
 		case given.GetAbandoned():
 			q.redeliver(given, redelivery{untried: true})
 		default:
@@ -349,7 +348,7 @@ func (q *queue) wakeVisibility(number uint64) {
 		return
 	}
 	// An unfinished delivery keeps its time, so that later deliveries do not overtake it. It needs only a few slices.
-	d.WakeMs = slices.MinFunc(d.GetMessages(), byDue).GetDueMs()
+	d.WakeMs = d.firstDueMS()
 	q.tx.WakeAt(d.GetWakeMs(), q.timer(timerVisibility, number))
 	procedure.WriteRow(q.tx, q.deliveryKey(number), d.QueueDelivery)
 }

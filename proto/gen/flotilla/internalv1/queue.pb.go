@@ -841,7 +841,9 @@ type QueueDelivery struct {
 	// When the timer fires on the shard clock, or 0 if none is set.
 	WakeMs uint64 `protobuf:"varint,3,opt,name=wake_ms,json=wakeMs,proto3" json:"wake_ms,omitempty"`
 	// From feature level 13: true once a retry of the receive has returned the messages.
-	Retried       bool `protobuf:"varint,4,opt,name=retried,proto3" json:"retried,omitempty"`
+	Retried bool `protobuf:"varint,4,opt,name=retried,proto3" json:"retried,omitempty"`
+	// When the time limit of the attempts ends, on the shard clock, or 0 if they have none.
+	AttemptEndMs  uint64 `protobuf:"varint,5,opt,name=attempt_end_ms,json=attemptEndMs,proto3" json:"attempt_end_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -902,6 +904,13 @@ func (x *QueueDelivery) GetRetried() bool {
 		return x.Retried
 	}
 	return false
+}
+
+func (x *QueueDelivery) GetAttemptEndMs() uint64 {
+	if x != nil {
+		return x.AttemptEndMs
+	}
+	return 0
 }
 
 // QueueDelivered is an in-flight message.
@@ -1216,7 +1225,9 @@ type JobRecord struct {
 	// A hash of the message's content, if later messages can be duplicates of it.
 	ContentHash []byte `protobuf:"bytes,18,opt,name=content_hash,json=contentHash,proto3" json:"content_hash,omitempty"`
 	// Why the job was canceled, unless a caller canceled it.
-	Cause         v1.QueueCause `protobuf:"varint,19,opt,name=cause,proto3,enum=flotilla.v1.QueueCause" json:"cause,omitempty"`
+	Cause v1.QueueCause `protobuf:"varint,19,opt,name=cause,proto3,enum=flotilla.v1.QueueCause" json:"cause,omitempty"`
+	// What the job was sent with, from feature level 13.
+	Summary       *v1.JobSummary `protobuf:"bytes,20,opt,name=summary,proto3" json:"summary,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1382,6 +1393,13 @@ func (x *JobRecord) GetCause() v1.QueueCause {
 		return x.Cause
 	}
 	return v1.QueueCause(0)
+}
+
+func (x *JobRecord) GetSummary() *v1.JobSummary {
+	if x != nil {
+		return x.Summary
+	}
+	return nil
 }
 
 // JobBatch is the row that lists jobs which finished at about the same time, and are deleted together.
@@ -1641,12 +1659,13 @@ const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"\fthrottled_at\x18\f \x01(\x04R\vthrottledAt\x12;\n" +
 	"\aretries\x18\r \x01(\v2!.flotilla.internal.v1.PushRetriesR\aretries\x12\"\n" +
 	"\rfirst_sent_ms\x18\x0e \x01(\x04R\vfirstSentMs\x12\x19\n" +
-	"\bready_ms\x18\x0f \x01(\x04R\areadyMs\"\x9a\x01\n" +
+	"\bready_ms\x18\x0f \x01(\x04R\areadyMs\"\xc0\x01\n" +
 	"\rQueueDelivery\x12@\n" +
 	"\bmessages\x18\x01 \x03(\v2$.flotilla.internal.v1.QueueDeliveredR\bmessages\x12\x14\n" +
 	"\x05lease\x18\x02 \x01(\x03R\x05lease\x12\x17\n" +
 	"\awake_ms\x18\x03 \x01(\x04R\x06wakeMs\x12\x18\n" +
-	"\aretried\x18\x04 \x01(\bR\aretried\"\xae\x03\n" +
+	"\aretried\x18\x04 \x01(\bR\aretried\x12$\n" +
+	"\x0eattempt_end_ms\x18\x05 \x01(\x04R\fattemptEndMs\"\xae\x03\n" +
 	"\x0eQueueDelivered\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x1a\n" +
 	"\bpriority\x18\x02 \x01(\rR\bpriority\x12\x14\n" +
@@ -1675,7 +1694,7 @@ const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"\buntil_ms\x18\x02 \x01(\x04R\auntilMs\x12\x16\n" +
 	"\x06behind\x18\x03 \x01(\tR\x06behind\x12\x16\n" +
 	"\x06reused\x18\x04 \x01(\bR\x06reused\x12\x1a\n" +
-	"\blocation\x18\x05 \x01(\fR\blocation\"\xd9\x04\n" +
+	"\blocation\x18\x05 \x01(\fR\blocation\"\x8c\x05\n" +
 	"\tJobRecord\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12+\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x15.flotilla.v1.JobStateR\x05state\x12\x16\n" +
@@ -1699,7 +1718,8 @@ const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"\vreplaced_by\x18\x11 \x01(\x04R\n" +
 	"replacedBy\x12!\n" +
 	"\fcontent_hash\x18\x12 \x01(\fR\vcontentHash\x12-\n" +
-	"\x05cause\x18\x13 \x01(\x0e2\x17.flotilla.v1.QueueCauseR\x05cause\"\x7f\n" +
+	"\x05cause\x18\x13 \x01(\x0e2\x17.flotilla.v1.QueueCauseR\x05cause\x121\n" +
+	"\asummary\x18\x14 \x01(\v2\x17.flotilla.v1.JobSummaryR\asummary\"\x7f\n" +
 	"\bJobBatch\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x1d\n" +
 	"\n" +
@@ -1752,6 +1772,7 @@ var file_flotilla_internal_v1_queue_proto_goTypes = []any{
 	(v1.JobState)(0),         // 17: flotilla.v1.JobState
 	(*v1.JobFailure)(nil),    // 18: flotilla.v1.JobFailure
 	(v1.QueueCause)(0),       // 19: flotilla.v1.QueueCause
+	(*v1.JobSummary)(nil),    // 20: flotilla.v1.JobSummary
 }
 var file_flotilla_internal_v1_queue_proto_depIdxs = []int32{
 	11, // 0: flotilla.internal.v1.QueueState.settings:type_name -> flotilla.v1.QueueSettings
@@ -1766,11 +1787,12 @@ var file_flotilla_internal_v1_queue_proto_depIdxs = []int32{
 	17, // 9: flotilla.internal.v1.JobRecord.state:type_name -> flotilla.v1.JobState
 	18, // 10: flotilla.internal.v1.JobRecord.failures:type_name -> flotilla.v1.JobFailure
 	19, // 11: flotilla.internal.v1.JobRecord.cause:type_name -> flotilla.v1.QueueCause
-	12, // [12:12] is the sub-list for method output_type
-	12, // [12:12] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	20, // 12: flotilla.internal.v1.JobRecord.summary:type_name -> flotilla.v1.JobSummary
+	13, // [13:13] is the sub-list for method output_type
+	13, // [13:13] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_internal_v1_queue_proto_init() }

@@ -285,7 +285,7 @@ type JobSummary struct {
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	// The message group ID.
 	Group string `protobuf:"bytes,2,opt,name=group,proto3" json:"group,omitempty"`
-	// The first 256 bytes of the message body.
+	// Up to 256 bytes from the start of the message body. A UTF-8 character is not split.
 	Arguments []byte `protobuf:"bytes,3,opt,name=arguments,proto3" json:"arguments,omitempty"`
 	// The size of the whole body in bytes.
 	ArgumentsSize uint32 `protobuf:"varint,4,opt,name=arguments_size,json=argumentsSize,proto3" json:"arguments_size,omitempty"`

@@ -758,7 +758,8 @@ type Message struct {
 	Tracked bool `protobuf:"varint,15,opt,name=tracked,proto3" json:"tracked,omitempty"`
 	// For use by the server. Never set in a response, which has `reason` instead.
 	Cause QueueCause `protobuf:"varint,16,opt,name=cause,proto3,enum=flotilla.v1.QueueCause" json:"cause,omitempty"`
-	// The time limit of this delivery, if it has one. See QueueSettings.attempt_timeout.
+	// How long this attempt may take, measured from the response. Set only if the queue has
+	// QueueSettings.attempt_timeout.
 	AttemptTimeout *durationpb.Duration `protobuf:"bytes,17,opt,name=attempt_timeout,json=attemptTimeout,proto3" json:"attempt_timeout,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -939,7 +940,7 @@ type ReceiveMessagesRequest struct {
 	IfVersion uint64 `protobuf:"varint,9,opt,name=if_version,json=ifVersion,proto3" json:"if_version,omitempty"`
 	// If true, a FIFO queue delivers a run of up to ten messages per group, in order. The group
 	// continues once all of them are settled. They keep their order if they are returned or
-	// dead-lettered. A queue with `stops` delivers only one.
+	// dead-lettered. A queue with `stops` or `attempt_timeout` delivers only one.
 	Runs bool `protobuf:"varint,10,opt,name=runs,proto3" json:"runs,omitempty"`
 	// If true, sets Message.first_delivered_at for this and later deliveries.
 	Dated bool `protobuf:"varint,11,opt,name=dated,proto3" json:"dated,omitempty"`

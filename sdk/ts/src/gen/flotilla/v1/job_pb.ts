@@ -164,7 +164,7 @@ export type JobSummary = Message<"flotilla.v1.JobSummary"> & {
   group: string;
 
   /**
-   * The first 256 bytes of the message body.
+   * Up to 256 bytes from the start of the message body. A UTF-8 character is not split.
    *
    * @generated from field: bytes arguments = 3;
    */

@@ -533,7 +533,8 @@ export type Message = Message$1<"flotilla.v1.Message"> & {
   cause: QueueCause;
 
   /**
-   * The time limit of this delivery, if it has one. See QueueSettings.attempt_timeout.
+   * How long this attempt may take, measured from the response. Set only if the queue has
+   * QueueSettings.attempt_timeout.
    *
    * @generated from field: google.protobuf.Duration attempt_timeout = 17;
    */
@@ -622,7 +623,7 @@ export type ReceiveMessagesRequest = Message$1<"flotilla.v1.ReceiveMessagesReque
   /**
    * If true, a FIFO queue delivers a run of up to ten messages per group, in order. The group
    * continues once all of them are settled. They keep their order if they are returned or
-   * dead-lettered. A queue with `stops` delivers only one.
+   * dead-lettered. A queue with `stops` or `attempt_timeout` delivers only one.
    *
    * @generated from field: bool runs = 10;
    */
