@@ -217,7 +217,7 @@ func (l *claimQueue) settle() {
 	}
 
 	if l.turned && l.GetElection() {
-		l.Version = l.tx.NextToken()
+		l.Version = procedure.NewVersion(l.tx)
 		l.tx.Signal(queueKey(l.name)) // notify all observers of the election
 	}
 	if l.GetFirst() == 0 {
