@@ -8,8 +8,9 @@ const cheapGc = ["--min-semi-space-size=16", "--single-threaded-gc"];
 
 const server = await startServer();
 try {
-  // The timeout applies to each file. A failed test can leave a socket open, which would block the run forever.
-  const args = [...cheapGc, "--test", "--test-reporter=spec", "--test-timeout=600000", ...process.argv.slice(2)];
+  // A test that fails or times out can leave a client open. The timeout ends only the test, so its file would run forever.
+  const limits = ["--test-timeout=600000", "--test-force-exit"];
+  const args = [...cheapGc, "--test", "--test-reporter=spec", ...limits, ...process.argv.slice(2)];
   const tests = spawn(process.execPath, args, { stdio: "inherit", env: { ...process.env, [sharedDirVariable]: server.dataDir } });
   for (const signal of ["SIGINT", "SIGTERM"] as const) {
     process.on(signal, () => tests.kill(signal));
