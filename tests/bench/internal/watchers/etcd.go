@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
@@ -59,8 +60,11 @@ func (s *etcdSystem) register(ctx context.Context, number int) (func(context.Con
 	}
 	_, err = client.KeepAlive(ctx, lease.ID) // the client drops the responses that nobody reads
 	return func(ctx context.Context) error {
-		_, err := client.Revoke(ctx, lease.ID)
-		return err
+		// The client stops renewing during a long outage. The lease then expires, which also removes the instance.
+		if _, err := client.Revoke(ctx, lease.ID); !errors.Is(err, rpctypes.ErrLeaseNotFound) {
+			return err
+		}
+		return nil
 	}, err
 }
 
