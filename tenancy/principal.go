@@ -14,8 +14,8 @@ type Principal struct {
 	Tenant TenantID
 	// Number is the tenant's number; 0 if it has none yet.
 	Number TenantNumber
-	// KeyID is the API key's ID, for logs. It is empty for other credentials.
-	KeyID string
+	// KeyID is the API key's ID, for logs, and KeyName is its description. Both are empty for other credentials.
+	KeyID, KeyName string
 	// Issuer is the name of the tenant's token issuer that signed the credential. It is empty for other credentials.
 	Issuer string
 	// IssuerRevision is the catalog revision at which the tenant's list of token issuers was read, when the credential was

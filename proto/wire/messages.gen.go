@@ -5866,6 +5866,36 @@ func sizeQueueState(m *internalv1.QueueState) int {
 		return 0
 	}
 	n := len(unknownOfQueueState.get(m))
+	for i := len(m.WithheldRings) - 1; i >= 0; i-- {
+		n += 2 + protowire.SizeBytes(sizeQueueRing(m.WithheldRings[i]))
+	}
+	if m.Backfilling {
+		n += 2 + 1
+	}
+	if m.Indexed {
+		n += 2 + 1
+	}
+	if m.ExpirySuspended {
+		n += 2 + 1
+	}
+	if m.GroupsWerePaused {
+		n += 2 + 1
+	}
+	if m.PausedGroups != 0 {
+		n += 2 + protowire.SizeVarint(uint64(m.PausedGroups))
+	}
+	if m.Overrides != 0 {
+		n += 2 + protowire.SizeVarint(uint64(m.Overrides))
+	}
+	if m.OverridesLife != 0 {
+		n += 2 + protowire.SizeVarint(uint64(m.OverridesLife))
+	}
+	if m.PausedMs != 0 {
+		n += 2 + protowire.SizeVarint(uint64(m.PausedMs))
+	}
+	if m.PausedSinceMs != 0 {
+		n += 2 + protowire.SizeVarint(uint64(m.PausedSinceMs))
+	}
 	if m.JobBatch != 0 {
 		n += 2 + protowire.SizeVarint(uint64(m.JobBatch))
 	}
@@ -5955,6 +5985,38 @@ func encodeQueueState(e *encoder, m *internalv1.QueueState) {
 		return
 	}
 	e.raw(unknownOfQueueState.get(m))
+	for i := len(m.WithheldRings) - 1; i >= 0; i-- {
+		end := e.start
+		encodeQueueRing(e, m.WithheldRings[i])
+		e.prefix(298, end)
+	}
+	if m.Backfilling {
+		e.varintField(288, protowire.EncodeBool(m.Backfilling))
+	}
+	if m.Indexed {
+		e.varintField(280, protowire.EncodeBool(m.Indexed))
+	}
+	if m.ExpirySuspended {
+		e.varintField(272, protowire.EncodeBool(m.ExpirySuspended))
+	}
+	if m.GroupsWerePaused {
+		e.varintField(264, protowire.EncodeBool(m.GroupsWerePaused))
+	}
+	if m.PausedGroups != 0 {
+		e.varintField(256, uint64(m.PausedGroups))
+	}
+	if m.Overrides != 0 {
+		e.varintField(248, uint64(m.Overrides))
+	}
+	if m.OverridesLife != 0 {
+		e.varintField(240, uint64(m.OverridesLife))
+	}
+	if m.PausedMs != 0 {
+		e.varintField(232, uint64(m.PausedMs))
+	}
+	if m.PausedSinceMs != 0 {
+		e.varintField(224, uint64(m.PausedSinceMs))
+	}
 	if m.JobBatch != 0 {
 		e.varintField(216, uint64(m.JobBatch))
 	}
@@ -6118,6 +6180,30 @@ func decodeQueueState(b []byte, m *internalv1.QueueState, depth int, borrow bool
 			m.HasJobs = number != 0
 		case 216:
 			m.JobBatch = number
+		case 224:
+			m.PausedSinceMs = number
+		case 232:
+			m.PausedMs = number
+		case 240:
+			m.OverridesLife = number
+		case 248:
+			m.Overrides = number
+		case 256:
+			m.PausedGroups = number
+		case 264:
+			m.GroupsWerePaused = number != 0
+		case 272:
+			m.ExpirySuspended = number != 0
+		case 280:
+			m.Indexed = number != 0
+		case 288:
+			m.Backfilling = number != 0
+		case 298:
+			element := new(internalv1.QueueRing)
+			m.WithheldRings = append(m.WithheldRings, element)
+			if !decodeQueueRing(body, element, depth+1, borrow) {
+				return false
+			}
 		default:
 			if size < 0 || !merge(b[:size], m, depth) {
 				return false
@@ -6134,6 +6220,9 @@ func unknownQueueState(found []protoreflect.Message, m *internalv1.QueueState) [
 	}
 	if len(unknownOfQueueState.get(m)) > 0 {
 		found = append(found, m.ProtoReflect())
+	}
+	for i := len(m.WithheldRings) - 1; i >= 0; i-- {
+		found = unknownQueueRing(found, m.WithheldRings[i])
 	}
 	if m.Push != nil {
 		found = unknownOther(found, m.Push.ProtoReflect())
@@ -6242,6 +6331,15 @@ func sizeQueueLane(m *internalv1.QueueLane) int {
 		return 0
 	}
 	n := len(unknownOfQueueLane.get(m))
+	if m.SizeClass != 0 {
+		n += 2 + protowire.SizeVarint(uint64(m.SizeClass))
+	}
+	if m.ExpirySuspended {
+		n += 2 + 1
+	}
+	if m.PausedMs != 0 {
+		n += 2 + protowire.SizeVarint(uint64(m.PausedMs))
+	}
 	if m.HeadSentMs != nil {
 		n += 2 + protowire.SizeVarint(uint64(*m.HeadSentMs))
 	}
@@ -6307,6 +6405,15 @@ func encodeQueueLane(e *encoder, m *internalv1.QueueLane) {
 		return
 	}
 	e.raw(unknownOfQueueLane.get(m))
+	if m.SizeClass != 0 {
+		e.varintField(176, uint64(m.SizeClass))
+	}
+	if m.ExpirySuspended {
+		e.varintField(168, protowire.EncodeBool(m.ExpirySuspended))
+	}
+	if m.PausedMs != 0 {
+		e.varintField(160, uint64(m.PausedMs))
+	}
 	if m.HeadSentMs != nil {
 		e.varintField(152, uint64(*m.HeadSentMs))
 	}
@@ -6415,6 +6522,12 @@ func decodeQueueLane(b []byte, m *internalv1.QueueLane, depth int, borrow bool) 
 			m.TakenOut = number
 		case 152:
 			m.HeadSentMs = proto.Uint64(number)
+		case 160:
+			m.PausedMs = number
+		case 168:
+			m.ExpirySuspended = number != 0
+		case 176:
+			m.SizeClass = uint32(number)
 		default:
 			if size < 0 || !merge(b[:size], m, depth) {
 				return false
@@ -6715,6 +6828,9 @@ func sizeQueueDelivered(m *internalv1.QueueDelivered) int {
 		return 0
 	}
 	n := len(unknownOfQueueDelivered.get(m))
+	if m.Withheld {
+		n += 2 + 1
+	}
 	if m.Prefetched {
 		n += 2 + 1
 	}
@@ -6774,6 +6890,9 @@ func encodeQueueDelivered(e *encoder, m *internalv1.QueueDelivered) {
 		return
 	}
 	e.raw(unknownOfQueueDelivered.get(m))
+	if m.Withheld {
+		e.varintField(144, protowire.EncodeBool(m.Withheld))
+	}
 	if m.Prefetched {
 		e.varintField(136, protowire.EncodeBool(m.Prefetched))
 	}
@@ -6871,6 +6990,8 @@ func decodeQueueDelivered(b []byte, m *internalv1.QueueDelivered, depth int, bor
 			m.Job = number
 		case 136:
 			m.Prefetched = number != 0
+		case 144:
+			m.Withheld = number != 0
 		default:
 			if size < 0 || !merge(b[:size], m, depth) {
 				return false

@@ -61,7 +61,8 @@ var levels = [Level + 1]struct {
 	12: {lastField: 33, migrate: (*Machine).startLimitingWork},
 	// 0.6.0 (unreleased): tenants' turns and totals, the timer index, evicted request IDs, holders that survive a rewind, the backlogs
 	// of triggers, merged settings, time zone updates, the join secret, rows that are stored in the order of their keys, the change
-	// logs and health overrides of services, prefetched and parked receives, and versions that include the time.
+	// logs and health overrides of services, prefetched and parked receives, and versions that include the time. Queues get pauses,
+	// limits for single groups, an index of their groups, and snoozes that do not count toward retention.
 	13: {lastField: 38, migrate: (*Machine).startIndexingTimers},
 }
 

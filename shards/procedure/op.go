@@ -146,6 +146,8 @@ type Filling struct {
 	Now time.Time
 	// Caller returns the name of the caller's credential, in the form that the audit log uses.
 	Caller func() string
+	// KeyName is the name of the caller's API key. It is empty for other credentials.
+	KeyName string
 	// Random returns cryptographically random bytes. It may be nil if the request is only validated.
 	Random func(size int) []byte
 }

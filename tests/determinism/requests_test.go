@@ -24,6 +24,7 @@ var features = [][]request{
 	{acquire, acquire, acquire, release, forceRelease, campaign, campaign, proclaim, resign, grant, grant, revoke, txn},
 	{setQueue, send, send, send, receive, receive, receive, ack, nack, nack, extend, resumeGroup, grant, revoke, txn},
 	{setQueue, setQueue, send, send, send, receive, receive, nack, purge, redrive, redriveOne, cancel, reschedule},
+	{setQueue, send, send, send, receive, receive, ack, nack, nack, pauseQueue, unpauseQueue, unpauseQueue, setGroupLimits, purge, redrive},
 	{changePush, changePush, syncPush, syncPush, syncPush, send, send, setQueue},
 	{putSchedule, putSchedule, pauseSchedule, runSchedule, deleteSchedule, receive, receive, ack, ack, purge, txn},
 	{register, register, register, setHealth, deregister, setService, grant, grant, revoke, txn},
@@ -143,6 +144,7 @@ func setQueue(c client) proto.Message {
 		Visibility: rarely(c, 2, c.duration()), Retention: rarely(c, 2, seconds(60)), Delay: rarely(c, 6, c.duration()), Fifo: c.oneIn(2),
 		MessagesMax: rarely[uint64](c, 8, 10), DedupWindow: rarely(c, 2, c.duration()), InFlightMax: rarely[uint32](c, 5, 3),
 		DeliveriesPerSecond: rarely(c, 4, 2.0), GroupInFlightMax: rarely[uint32](c, 5, 1), GroupDeliveriesPerSecond: rarely(c, 4, 1.0),
+		AttemptTimeout: rarely(c, 5, c.duration()),
 	}
 	if c.oneIn(2) {
 		s.DeliveriesMax, s.DeadLetterQueue, s.Stops = 1+c.Uint32N(2), pick(c, "a0", "b0"), s.GetFifo() && c.oneIn(2)
@@ -185,7 +187,7 @@ func purge(c client) proto.Message {
 }
 
 func redrive(c client) proto.Message {
-	return &flotillav1.RedriveMessagesRequest{Queue: c.name(), To: pick(c, "", "a0", "b0"), Limit: c.Uint32N(4), Existing: c.oneIn(4)}
+	return &flotillav1.RedriveMessagesRequest{Queue: c.name(), To: pick(c, "", "a0", "b0"), Limit: c.Uint32N(4), Existing: c.oneIn(4), Source: rarely(c, 3, c.name())}
 }
 
 func redriveOne(c client) proto.Message {
@@ -195,6 +197,21 @@ func redriveOne(c client) proto.Message {
 
 func resumeGroup(c client) proto.Message {
 	return &flotillav1.ResumeGroupRequest{Queue: c.name(), Group: c.label(), Skip: c.oneIn(2)}
+}
+
+func pauseQueue(c client) proto.Message {
+	return &flotillav1.PauseQueueRequest{Queue: c.name(), Group: rarely(c, 2, new(c.label())), Reason: c.label()}
+}
+
+func unpauseQueue(c client) proto.Message {
+	return &flotillav1.UnpauseQueueRequest{Queue: c.name(), Group: rarely(c, 2, new(c.label())), IfPause: rarely[uint64](c, 10, 1)}
+}
+
+func setGroupLimits(c client) proto.Message {
+	return &flotillav1.SetGroupLimitsRequest{
+		Queue: c.name(), Group: c.label(), InFlightMax: rarely(c, 2, new(c.Uint32N(3))), DeliveriesPerSecond: rarely(c, 2, new(pick(c, 0, 0.5, 2))),
+		IfLimits: rarely(c, 6, &flotillav1.GroupLimits{}),
+	}
 }
 
 func cancel(c client) proto.Message {

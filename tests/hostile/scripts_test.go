@@ -129,6 +129,7 @@ var scripts = []script{
 		func(p *player) request {
 			return &v1.SetQueueRequest{Queue: p.name(), Settings: &v1.QueueSettings{
 				Visibility: p.duration(), DeliveriesMax: 3, DeadLetterQueue: p.name() + "-dead", JobRetention: durationpb.New(time.Hour),
+				AttemptTimeout: durationpb.New(max(p.delay, time.Second)),
 			}}
 		},
 		func(p *player) request { return send(p, func(*v1.NewMessage) {}) },
@@ -142,6 +143,9 @@ var scripts = []script{
 			return &v1.NackMessagesRequest{Queue: p.name(), Receipts: p.receipts, Reason: string(p.value(1024)), DeadLetter: true}
 		},
 		func(p *player) request { return &v1.RedriveMessageRequest{Queue: p.name() + "-dead", Id: p.id} },
+		func(p *player) request {
+			return &v1.RedriveMessagesRequest{Queue: p.name() + "-dead", Source: p.name(), Limit: uint32(1 + p.count/2%batchMax)}
+		},
 		func(p *player) request { return &v1.RedriveMessagesRequest{Queue: p.name() + "-dead"} },
 		receive,
 		func(p *player) request {
@@ -176,6 +180,24 @@ var scripts = []script{
 		func(p *player) request { return &v1.NackMessagesRequest{Queue: p.name(), Receipts: p.receipts} },
 		func(p *player) request { return &v1.ResumeGroupRequest{Queue: p.name(), Group: p.label(0, 128)} },
 		revoke,
+	}},
+	{name: "pauses", required: 1, wait: awaitMessages, steps: []step{
+		func(p *player) request {
+			return send(p, func(m *v1.NewMessage) {
+				m.Group, m.Priority = p.label(p.random.IntN(p.count), 128), p.random.Uint32N(10)
+			})
+		},
+		func(p *player) request { return &v1.PauseQueueRequest{Queue: p.name(), Reason: string(p.value(1024))} },
+		func(p *player) request {
+			return &v1.PauseQueueRequest{Queue: p.name(), Group: new(p.label(0, 128)), Reason: string(p.value(1024))}
+		},
+		func(p *player) request {
+			return &v1.SetGroupLimitsRequest{Queue: p.name(), Group: p.label(1, 128), InFlightMax: new(uint32(1)), DeliveriesPerSecond: new(1.0)}
+		},
+		func(p *player) request { return &v1.ListGroupsRequest{Queue: p.name(), Limit: 100} },
+		func(p *player) request { return &v1.ListGroupsRequest{Queue: p.name(), Limit: 100, Overridden: true} },
+		func(p *player) request { return &v1.UnpauseQueueRequest{Queue: p.name()} },
+		func(p *player) request { return &v1.UnpauseQueueRequest{Queue: p.name(), Group: new(p.label(0, 128))} },
 	}},
 	{name: "pushes", required: 2, wait: awaitMessages, steps: []step{
 		func(p *player) request {

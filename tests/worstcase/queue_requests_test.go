@@ -151,6 +151,42 @@ func queueRequestCases() []worstCase {
 			},
 		},
 		{
+			name: "pauses of a long queue", n: 300, full: 1_000_000,
+			bounds: bounds{"PauseQueue": few, "UnpauseQueue": few, "SetGroupLimits": few, "queue timer: group limits": slice},
+			run: func(s *shard, n int) {
+				s.setQueue(&flotillav1.QueueSettings{Retention: durationpb.New(time.Minute)})
+				s.send(n, tenPerGroup)
+				s.measure()
+				s.do(&flotillav1.SetGroupLimitsRequest{Queue: "q", Group: name(1), InFlightMax: new(uint32(1)), DeliveriesPerSecond: new(1.0)})
+				for _, group := range []*string{new(name(0)), nil} {
+					s.do(&flotillav1.PauseQueueRequest{Queue: "q", Group: group})
+				}
+				s.pass(time.Hour)
+				s.do(&flotillav1.UnpauseQueueRequest{Queue: "q"}, &flotillav1.UnpauseQueueRequest{Queue: "q", Group: new(name(0))})
+				s.requireReady("q", n)
+			},
+		},
+		{
+			name: "list of groups with similar backlogs", n: 1500, full: 1_000_000,
+			bounds: bounds{"ListGroups": 8 * slice},
+			run: func(s *shard, n int) {
+				s.send(n, tenPerGroup)
+				s.measure()
+				s.do(&flotillav1.ListGroupsRequest{Queue: "q", Limit: 100})
+			},
+		},
+		{
+			name: "many overrides", n: 150, full: 10_000,
+			bounds: bounds{"ListGroups": slice, "PurgeQueue": few, "queue timer: purge": slice},
+			run: func(s *shard, n int) {
+				for i := range n {
+					s.do(&flotillav1.PauseQueueRequest{Queue: "q", Group: new(name(i)), Reason: padded(i, 1024)})
+				}
+				s.measure()
+				s.do(&flotillav1.ListGroupsRequest{Queue: "q", Limit: 100, Overridden: true}, &flotillav1.PurgeQueueRequest{Queue: "q", Remove: true})
+			},
+		},
+		{
 			name: "push target", n: 100, full: 100_000,
 			bounds: bounds{"ChangePush": few, "ReadPush": few, "ListPush": few, "queue timer: push reminder": few, "SyncPush": inline},
 			run: func(s *shard, n int) {
@@ -181,6 +217,11 @@ func plain(size int) func(int) *flotillav1.NewMessage {
 }
 
 func grouped(i int) *flotillav1.NewMessage { return &flotillav1.NewMessage{Group: name(i)} }
+
+// tenPerGroup gives each group one message of every priority.
+func tenPerGroup(i int) *flotillav1.NewMessage {
+	return &flotillav1.NewMessage{Group: name(i / 10), Priority: uint32(i % 10)}
+}
 
 func (s *shard) setQueue(settings *flotillav1.QueueSettings) {
 	s.do(&flotillav1.SetQueueRequest{Queue: "q", Settings: settings})

@@ -202,6 +202,16 @@ func queueTimerCases() []worstCase {
 			},
 		},
 		{
+			name: "groups from level 12", n: 400, full: 400_000,
+			bounds: bounds{"queue timer: group index": slice},
+			run: func(s *shard, n int) {
+				s.startAt(12)
+				s.send(n, func(i int) *flotillav1.NewMessage { return grouped(i / 2) })
+				s.measure()
+				s.do(&flotillav1.PauseQueueRequest{Queue: "q"})
+			},
+		},
+		{
 			name: "limits on many groups", n: 200, full: 200_000,
 			bounds: bounds{
 				"SetQueue": few, "queue timer: rate": few, "queue timer: group rate": few, "queue timer: group limits": slice,

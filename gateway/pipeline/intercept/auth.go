@@ -187,7 +187,7 @@ func (a *Authenticator) principalOf(ctx context.Context, key *tenants.APIKey) (*
 	}
 	return &tenancy.Principal{
 		Tenant: key.Tenant, Number: tenant.Number, KeyID: key.ID, Permissions: key.Permissions, KeepsNamespaces: key.KeepsNamespaces, Limits: tenant.Limits, Weight: tenant.Weight, Expire: expire,
-		KeyLimits: key.Limits,
+		KeyLimits: key.Limits, KeyName: key.Description,
 	}, nil
 }
 

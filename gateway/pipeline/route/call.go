@@ -65,7 +65,7 @@ func senderOf(p *tenancy.Principal) func() string {
 
 // filling returns the values that Op.Fill needs.
 func (a *admitted) filling() procedure.Filling {
-	return procedure.Filling{Now: time.Now(), Caller: a.principal.Actor, Random: randomBytes}
+	return procedure.Filling{Now: time.Now(), Caller: a.principal.Actor, KeyName: a.principal.KeyName, Random: randomBytes}
 }
 
 func randomBytes(size int) []byte {

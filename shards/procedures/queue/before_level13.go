@@ -35,6 +35,12 @@ func (f *finishedJobs) evictOldest(most int) {
 	}
 }
 
+// predatesGroupIndex reports whether a queue does not start to maintain its index of lanes and its withheld rings.
+func predatesGroupIndex(tx procedure.Tx) bool { return tx.Level() < levelPauses }
+
+// predatesSnoozes reports whether the delay of an untried nack counts toward retention, and its reason makes it a failed attempt.
+func predatesSnoozes(tx procedure.Tx) bool { return tx.Level() < 13 }
+
 // predatesCanonicalBodies reports whether a duplicate's body is compared byte by byte instead of as a JSON value.
 func predatesCanonicalBodies(tx procedure.Tx) bool { return tx.Level() < 13 }
 

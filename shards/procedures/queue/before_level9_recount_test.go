@@ -160,7 +160,7 @@ func TestQueueWithNoMessagesInFlightIsNotRecounted(t *testing.T) {
 	n := newNamespace(t, nil)
 	n.OldLevel = 8
 	n.send(text("a")...)
-	n.OldLevel = 0
+	n.OldLevel = 12 // a later level sets a timer to index the lanes
 	n.send(text("b")...)
 	require.Empty(t, n.Timers)
 }

@@ -61,6 +61,13 @@ func checkGroup(group string) error {
 	return procedure.CheckSize("message_group_bytes_max", len(group), labelBytesMax, "take a shorter one")
 }
 
+func checkGrouped[R interface {
+	named
+	GetGroup() string
+}](req R) error {
+	return cmp.Or(checkNamed(req), checkGroup(req.GetGroup()))
+}
+
 func checkDedupID(id string) error {
 	return procedure.CheckSize("message_dedup_id_bytes_max", len(id), labelBytesMax, "take a shorter one, such as a hash")
 }
@@ -245,8 +252,4 @@ func checkReschedule(req *flotillav1.RescheduleMessageRequest) error {
 
 func checkRedriveOne(req *flotillav1.RedriveMessageRequest) error {
 	return cmp.Or(checkNumbered(req), procedure.Require(req.GetTo() != req.GetQueue(), "to", "must be another queue"), checkNameLength(req.GetTo()))
-}
-
-func checkResume(req *flotillav1.ResumeGroupRequest) error {
-	return cmp.Or(checkNamed(req), checkGroup(req.GetGroup()))
 }

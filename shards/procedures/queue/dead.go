@@ -107,7 +107,7 @@ func redrive(tx procedure.Tx, req *flotillav1.RedriveMessagesRequest) (*flotilla
 	response := &flotillav1.RedriveMessagesResponse{}
 	limit, bytes, left, gone := cmp.Or(int(req.GetLimit()), batchMax), 0, 0, 0
 	for int(response.GetMoved())+left+gone < limit && bytes < answerBytesMax {
-		l := dead.front()
+		l := dead.frontIgnoringLimits()
 		if l == nil || int(response.GetMoved())+left+gone > 0 && procedure.HasSpent(tx, batchUnits) {
 			break
 		}
@@ -143,7 +143,7 @@ func redrive(tx procedure.Tx, req *flotillav1.RedriveMessagesRequest) (*flotilla
 	if response.GetMoved() == 0 && left > 0 {
 		return nil, &mvcc.InvalidError{Field: "to", Message: "must be set, because some messages have no source queue"}
 	}
-	response.More = len(dead.GetRings()) > 0
+	response.More = len(dead.GetRings())+len(dead.GetWithheldRings()) > 0
 	s.save()
 	return response, nil
 }

@@ -167,10 +167,7 @@ func (q *queue) releaseOne(key []byte, dueMS uint64, m *internalv1.QueueMessage)
 		q.tx.CancelWakeAt(m.GetLatestMs(), q.latestTimer(dueMS, m))
 		m.LatestMs = 0
 	}
-	if m.GetKeptForMs() != 0 {
-		q.keepFrom(m, dueMS)
-	}
-	if expired(m, q.tx.ClockMS()) {
+	if q.keepAfterDelay(m, dueMS); q.expired(m) {
 		q.expire(m)
 		return
 	}
@@ -205,12 +202,4 @@ func (q *queue) wakeLatest(about []byte) {
 	}
 	q.change()
 	q.releaseOne(key, due, m)
-}
-
-// keepFrom recalculates the end of a message's retention period, so that the period starts at the message's due time on the wall
-// clock. If the wall clock was set back, the period now ends later than was calculated when the message was sent.
-func (q *queue) keepFrom(m *internalv1.QueueMessage, dueMS uint64) {
-	until := q.tx.ClockMS() + m.GetKeptForMs()
-	late := min(max(q.tx.TimeMS(), dueMS)-dueMS, until)
-	m.KeptUntilMs, m.KeptForMs = max(m.GetKeptUntilMs(), until-late), 0
 }

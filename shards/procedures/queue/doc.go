@@ -20,6 +20,15 @@
 // A returned message is rewritten to a second sequence in its lane, which is served first. Messages are therefore
 // never inserted between others, except for the few in a run (run.go).
 //
+// # Pauses and groups
+//
+// A queue or one of its groups can be paused (pause.go), and a group can have its own limits (override.go). The lanes of a paused or
+// limited group wait in separate rings, where peeks and redrives still find them. An index orders the lanes by size (group_index.go),
+// from which the largest groups are listed (group_list.go).
+//
+//	Q9: no response contains a message while it is paused, not even the response to a retry. Retention is measured on clocks that
+//	    stop during a pause (retention.go), so neither a pause nor its end touches any message.
+//
 // # Bounded work
 //
 // Timers work in slices (work.go). Each slice handles at least one item, stores where it stopped, and sets a timer for the rest.

@@ -131,7 +131,7 @@ func (q *queue) jobReturned(id uint64, why redelivery) {
 	if j == nil || j.GetState() != jobRunning {
 		return
 	}
-	if why.untried && why.reason == (reason{}) {
+	if why.snoozes || why.untried && why.reason == (reason{}) {
 		j.Attempts--
 		j.StartedMs = 0
 	} else {

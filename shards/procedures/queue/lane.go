@@ -142,6 +142,7 @@ func fieldOf(encoded []byte, wanted protowire.Number) []byte {
 
 // saveLane stores a lane, or deletes its row if the lane has no waiting or in-flight messages.
 func (q *queue) saveLane(l *lane) {
+	q.reindex(l)
 	if l.ready() > 0 && !predatesHeadTimes(q.tx) && q.headBytes < headBytesMax {
 		l.HeadSentMs = new(q.headSentMS(l))
 	}
@@ -172,19 +173,31 @@ func (q *queue) laneFrom(id laneID) *lane {
 // is in. The scale is logarithmic, so small changes rarely move the lane to another ring.
 func load(inFlight uint64) uint32 { return uint32(bits.Len64(inFlight / 8)) }
 
-// servable reports whether a message of the lane can be received now.
-func (q *queue) servable(l *lane) bool {
-	return l.waiting() > 0 && !l.GetStopped() && l.GetHeldUntilMs() == 0 && (!q.GetSettings().GetFifo() || q.inOrder(l, 0)) && q.leftFor(l) > 0
+// withheldLoad takes the place of the load class for a lane that only its group's pause or limits keep from being served. Such lanes
+// have rings of their own, which receives ignore. Peeks and redrives find their messages there.
+const withheldLoad = 127
+
+func (l *lane) inServedRing() bool { return l.GetListed() && l.GetLoad() != withheldLoad }
+
+// available reports whether a message of the lane could be received now if there were no limits.
+func (q *queue) available(l *lane) bool {
+	return l.waiting() > 0 && !l.GetStopped() && l.GetHeldUntilMs() == 0 && (!q.GetSettings().GetFifo() || q.inOrder(l, 0))
 }
+
+// servable reports whether a message of the lane can be received now.
+func (q *queue) servable(l *lane) bool { return q.available(l) && q.leftFor(l) > 0 }
 
 // settle must be called after a lane has changed. It keeps the lane in the right ring while the lane has a message to deliver,
 // and removes it from the rings otherwise (Q3).
 func (q *queue) settle(l *lane) {
-	servable, load := q.servable(l), load(l.GetInFlight())
-	if l.GetListed() && (!servable || l.GetLoad() != load) {
+	belongs, load := q.available(l), load(l.GetInFlight())
+	if belongs && q.leftFor(l) == 0 {
+		belongs, load = q.GetIndexed(), withheldLoad
+	}
+	if l.GetListed() && (!belongs || l.GetLoad() != load) {
 		q.unlist(l)
 	}
-	if servable && !l.GetListed() {
+	if belongs && !l.GetListed() {
 		q.list(l, load)
 	}
 }
@@ -197,10 +210,18 @@ func (q *queue) served(l *lane) {
 	q.settle(l)
 }
 
+// ringsFor returns the list of rings that has those of a load class.
+func (q *queue) ringsFor(load uint32) *[]*internalv1.QueueRing {
+	if load == withheldLoad {
+		return &q.WithheldRings
+	}
+	return &q.Rings
+}
+
 // ring returns the index of a ring, or the index at which to insert it. Rings are sorted by descending priority,
 // and then by ascending load.
 func (q *queue) ring(priority, load uint32) (int, bool) {
-	return slices.BinarySearchFunc(q.GetRings(), laneRing{priority, load}, func(r *internalv1.QueueRing, at laneRing) int {
+	return slices.BinarySearchFunc(*q.ringsFor(load), laneRing{priority, load}, func(r *internalv1.QueueRing, at laneRing) int {
 		return cmp.Or(cmp.Compare(at.priority, r.GetPriority()), cmp.Compare(r.GetLoad(), at.load))
 	})
 }
@@ -223,24 +244,26 @@ func (q *queue) neighbour(priority uint32, to string, do func(*lane)) {
 func (q *queue) list(l *lane, load uint32) {
 	self := link + l.id.group
 	l.Listed, l.Load, l.Before, l.Behind = true, load, "", ""
+	rings := q.ringsFor(load)
 	i, ok := q.ring(l.id.priority, load)
 	if !ok {
-		q.Rings = slices.Insert(q.GetRings(), i, &internalv1.QueueRing{Priority: l.id.priority, Load: load, First: self, Last: self})
+		*rings = slices.Insert(*rings, i, &internalv1.QueueRing{Priority: l.id.priority, Load: load, First: self, Last: self})
 		return
 	}
-	r := q.GetRings()[i]
+	r := (*rings)[i]
 	l.Before, r.Last = r.GetLast(), self
 	q.neighbour(l.id.priority, l.GetBefore(), func(last *lane) { last.Behind = self })
 }
 
 // unlist removes a lane from its ring.
 func (q *queue) unlist(l *lane) {
+	rings := q.ringsFor(l.GetLoad())
 	i, _ := q.ring(l.id.priority, l.GetLoad())
-	r := q.GetRings()[i]
+	r := (*rings)[i]
 	before, behind := l.GetBefore(), l.GetBehind()
 	l.Listed, l.Load, l.Before, l.Behind = false, 0, "", ""
 	if before == "" && behind == "" {
-		q.Rings = slices.Delete(q.GetRings(), i, i+1)
+		*rings = slices.Delete(*rings, i, i+1)
 		return
 	}
 	if before == "" {
@@ -254,19 +277,28 @@ func (q *queue) unlist(l *lane) {
 }
 
 // front returns the lane to serve next, or nil if there is none.
-func (q *queue) front() *lane {
-	if len(q.GetRings()) == 0 {
+func (q *queue) front() *lane { return q.firstOf(q.GetRings()) }
+
+// frontIgnoringLimits is like front, but continues with the lanes of paused and limited groups.
+func (q *queue) frontIgnoringLimits() *lane {
+	if l := q.front(); l != nil {
+		return l
+	}
+	return q.firstOf(q.GetWithheldRings())
+}
+
+func (q *queue) firstOf(rings []*internalv1.QueueRing) *lane {
+	if len(rings) == 0 {
 		return nil
 	}
-	r := q.GetRings()[0]
-	return q.lane(laneID{r.GetPriority(), r.GetFirst()[len(link):]})
+	return q.lane(laneID{rings[0].GetPriority(), rings[0].GetFirst()[len(link):]})
 }
 
 // push appends a message to its lane. A message that is coming back after a delivery goes into the lane's sequence of returned
 // messages instead of its main sequence.
 func (q *queue) push(m *internalv1.QueueMessage, back bool) {
 	q.change()
-	l := q.laneToChange(laneID{m.GetMessage().GetPriority(), m.GetMessage().GetGroup()})
+	l := q.laneToChange(laneOf(m))
 	place := l.GetEnd()
 	if back {
 		place = q.placeBack(l, m)
@@ -282,7 +314,7 @@ func (q *queue) push(m *internalv1.QueueMessage, back bool) {
 	q.arrived++
 	kept := m.GetKeptUntilMs()
 	if kept != 0 && l.GetExpiresMs() == 0 {
-		q.expireAt(l, kept)
+		q.expireAt(l, q.expiryMS(m))
 	}
 	if !back {
 		l.Mixed = l.GetMixed() || l.ready() > 1 && kept != 0 && (l.GetLastKeptMs() == 0 || l.GetLastKeptMs() > kept)
@@ -331,9 +363,4 @@ func (q *queue) expire(m *internalv1.QueueMessage) {
 		q.leave(m)
 		q.endJob(jobID(m), jobEnd{event: eventExpired})
 	}
-}
-
-// expired reports whether a message's retention period has passed.
-func expired(m *internalv1.QueueMessage, clockMS uint64) bool {
-	return m.GetKeptUntilMs() != 0 && m.GetKeptUntilMs() <= clockMS
 }

@@ -77,6 +77,8 @@ func (q *queue) returnDelivery(d *delivery, units int) bool {
 			return false
 		case given.GetAcked():
 			q.ack(given)
+		case given.GetWithheld():
+			q.redeliver(given, redelivery{untried: true})
 		default:
 			q.redeliver(given, redelivery{reason: reason{cause: causeLeaseEnded}, spared: given.GetPrefetched()})
 		}

@@ -13,7 +13,7 @@ import (
 // (Q5). A queue without limits stores no record of its remaining capacity, so it pays nothing for this feature.
 //
 // When a whole queue reaches its limit, its lanes stay in their rings, but the queue does not report that messages are ready.
-// When a group reaches its limit, its lanes are removed from their rings, so a receive never has to scan them.
+// When a group reaches its limit, its lanes move to the withheld rings, so a receive never has to scan them.
 
 // limits returns the queue's settings if their delivery limits are enforced, and otherwise nil.
 func (q *queue) limits() *flotillav1.QueueSettings {
@@ -27,20 +27,25 @@ func (q *queue) limits() *flotillav1.QueueSettings {
 type bounds struct {
 	inFlight  uint32
 	perSecond float64
+	paused    bool
 }
 
 func (q *queue) bounds() bounds {
 	limits := q.limits()
-	return bounds{limits.GetInFlightMax(), limits.GetDeliveriesPerSecond()}
+	return bounds{inFlight: limits.GetInFlightMax(), perSecond: limits.GetDeliveriesPerSecond(), paused: q.paused()}
 }
 
+// groupBounds returns the limits of a group that has no override.
 func (q *queue) groupBounds() bounds {
 	limits := q.limits()
-	return bounds{limits.GetGroupInFlightMax(), limits.GetGroupDeliveriesPerSecond()}
+	return bounds{inFlight: limits.GetGroupInFlightMax(), perSecond: limits.GetGroupDeliveriesPerSecond()}
 }
 
 // left returns how many deliveries the limits allow now.
 func (b bounds) left(inFlight uint64, r *internalv1.QueueRoom, clockMS uint64) uint64 {
+	if b.paused {
+		return 0
+	}
 	left := uint64(math.MaxUint64)
 	if b.inFlight > 0 {
 		left = max(uint64(b.inFlight), inFlight) - inFlight
@@ -115,7 +120,7 @@ func (q *queue) capacityBefore() capacity {
 // left returns how many deliveries the queue's limits allow now.
 func (q *queue) left() uint64 { return q.bounds().left(q.GetInFlight(), q.GetRoom(), q.tx.ClockMS()) }
 
-// atLimit reports whether the queue's limits allowed no more deliveries when the queue was last saved.
+// atLimit reports whether the queue's limits or its pause allowed no more deliveries when the queue was last saved.
 func (q *queue) atLimit() bool { return q.GetRoom() != nil && q.GetRoom().GetLeft() == 0 }
 
 // saveCapacity stores how many more deliveries the queue's limits allow. It returns the number of waiting receivers that

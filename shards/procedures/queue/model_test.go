@@ -1,8 +1,10 @@
 package queue_test
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -23,6 +25,10 @@ type model struct {
 	dead          int
 	// most is the limit on messages in flight in the whole queue, and mostEach is the limit in each group. 0 means no limit.
 	most, mostEach int
+	// mostOf holds the groups' overrides of mostEach.
+	mostOf       map[string]int
+	paused       bool
+	pausedGroups map[string]bool
 }
 
 type modelMessage struct {
@@ -55,7 +61,8 @@ func (m *model) available() (list []*modelMessage) {
 	return list
 }
 
-// left is a method that returns how many of the given messages can be delivered without exceeding the in-flight limits.
+// left is a method that returns how many of the given messages can be delivered without exceeding the in-flight limits
+// or breaking a pause.
 func (m *model) left(could []*modelMessage) int {
 	all, each := 0, make(map[string]int)
 	for _, one := range m.messages {
@@ -66,7 +73,7 @@ func (m *model) left(could []*modelMessage) int {
 	}
 	count := 0
 	for _, one := range could {
-		if m.mostEach == 0 || each[one.group] < m.mostEach {
+		if most := cmp.Or(m.mostOf[one.group], m.mostEach); !m.paused && !m.pausedGroups[one.group] && (most == 0 || each[one.group] < most) {
 			each[one.group]++
 			count++
 		}
@@ -77,10 +84,41 @@ func (m *model) left(could []*modelMessage) int {
 	return count
 }
 
-// full reports whether a per-group in-flight limit is set and no further message of the given group may be delivered.
+// full reports whether the given group is limited or paused, and no further message of it may be delivered.
 func (m *model) full(group string) bool {
-	return m.mostEach > 0 && m.left([]*modelMessage{{group: group}}) == 0
+	return (m.mostEach+m.mostOf[group] > 0 || m.pausedGroups[group]) && m.left([]*modelMessage{{group: group}}) == 0
 }
+
+// receive receives up to limit messages. A last attempt can be alone in its response, so that can take several requests.
+func (m *model) receive(n *namespace, limit int) (got []*flotillav1.Message) {
+	splits := slices.ContainsFunc(m.available(), func(one *modelMessage) bool { return one.failed > 0 && one.failed+1 == m.deliveriesMax })
+	for {
+		more := n.receive("q", uint32(limit-len(got)))
+		if got = append(got, more...); !splits || len(more) == 0 || len(got) == limit {
+			return got
+		}
+	}
+}
+
+// groups returns what namespace.listed must return.
+func (m *model) groups() string {
+	ready, inFlight := make(map[string]int), make(map[string]int)
+	for _, one := range m.messages {
+		if one.receipt != "" {
+			inFlight[one.group]++
+		} else if one.until <= m.clock || m.fifo {
+			ready[one.group]++
+		}
+	}
+	names := slices.DeleteFunc(modelGroups(), func(group string) bool { return ready[group]+inFlight[group] == 0 })
+	slices.SortStableFunc(names, func(a, b string) int { return cmp.Or(ready[b]-ready[a], inFlight[b]-inFlight[a]) })
+	for i, group := range names {
+		names[i] = fmt.Sprintf("%s:%d+%d", group, ready[group], inFlight[group])
+	}
+	return strings.Join(names, " ")
+}
+
+func modelGroups() []string { return []string{"", "a", "b", "c"} }
 
 // fail records a delivery that was nacked or timed out.
 func (m *model) fail(one *modelMessage, untried bool, until uint64) {
@@ -150,6 +188,7 @@ func TestQueueMatchesTheModel(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(r *rapid.T) {
 		m := &model{fifo: rapid.Bool().Draw(r, "fifo"), deliveriesMax: rapid.SampledFrom([]int{0, 1, 3}).Draw(r, "deliveries"), clock: 1000}
+		m.mostOf, m.pausedGroups = make(map[string]int), make(map[string]bool)
 		settings := &flotillav1.QueueSettings{Fifo: m.fifo, DeliveriesMax: uint32(m.deliveriesMax), Visibility: durationpb.New(10 * time.Second)}
 		if m.deliveriesMax > 0 {
 			settings.DeadLetterQueue = "dead"
@@ -172,7 +211,7 @@ func TestQueueMatchesTheModel(t *testing.T) {
 		seconds := func(name string, most int) uint64 { return uint64(rapid.IntRange(0, most).Draw(r, name)) * 1000 }
 		r.Repeat(map[string]func(*rapid.T){
 			"send": func(r *rapid.T) {
-				one := &modelMessage{group: rapid.SampledFrom([]string{"", "a", "b", "c"}).Draw(r, "group")}
+				one := &modelMessage{group: rapid.SampledFrom(modelGroups()).Draw(r, "group")}
 				message := &flotillav1.NewMessage{Group: one.group}
 				if !m.fifo {
 					one.priority = uint32(rapid.IntRange(0, 2).Draw(r, "priority"))
@@ -196,7 +235,7 @@ func TestQueueMatchesTheModel(t *testing.T) {
 			"receive": func(r *rapid.T) {
 				limit := rapid.IntRange(1, 5).Draw(r, "limit")
 				could := m.available()
-				got := n.receive("q", uint32(limit))
+				got := m.receive(n, limit)
 				require.Len(r, got, min(limit, m.left(could)), "a receive must return all messages that the limits allow")
 				for _, received := range got {
 					i := slices.IndexFunc(could, func(one *modelMessage) bool { return one.id == received.GetId() })
@@ -285,6 +324,26 @@ func TestQueueMatchesTheModel(t *testing.T) {
 				configure(settings)
 				n.Pass(r, 0)
 			},
+			"pause": func(r *rapid.T) {
+				pauses := rapid.IntRange(0, 2).Draw(r, "pauses") == 2
+				group, was := rapid.Ptr(rapid.SampledFrom(modelGroups()), true).Draw(r, "group"), m.paused
+				if group == nil {
+					m.paused = pauses
+				} else {
+					was, m.pausedGroups[*group] = m.pausedGroups[*group], pauses
+				}
+				if pauses {
+					require.Equal(r, was, n.pause(group).GetAlreadyPaused())
+				} else {
+					require.Equal(r, was, n.unpause(group))
+				}
+			},
+			"override": func(r *rapid.T) {
+				if group := rapid.SampledFrom(modelGroups()).Draw(r, "group"); !m.fifo {
+					m.mostOf[group] = rapid.SampledFrom([]int{0, 1, 4}).Draw(r, "most")
+					n.limit(group, uint32(m.mostOf[group]), 0)
+				}
+			},
 			"pass": func(r *rapid.T) {
 				passed := seconds("time", 6)
 				m.pass(passed)
@@ -293,15 +352,25 @@ func TestQueueMatchesTheModel(t *testing.T) {
 			"": func(r *rapid.T) {
 				require.Equal(r, m.is(), n.is("q"))
 				require.Equal(r, m.left(m.available()) > 0, n.awaits())
+				require.Equal(r, m.groups(), n.listed(&flotillav1.ListGroupsRequest{}))
+				if !m.fifo {
+					peeked := do[*flotillav1.PeekMessagesResponse](n, &flotillav1.PeekMessagesRequest{Queue: "q", Limit: 100})
+					require.Len(r, peeked.GetMessages(), min(100, len(m.available())), "pauses and limits hide nothing")
+				}
 				if tracked {
 					m.requireJobs(n, known)
 				}
 			},
 		})
+		m.paused, m.pausedGroups = false, nil
+		n.unpause(nil)
+		for _, group := range modelGroups() {
+			n.unpause(&group)
+		}
 		for len(m.messages) > 0 { // the queue must drain completely
 			m.pass(10_000)
 			n.Pass(r, 10_000)
-			got := n.receive("q", 100)
+			got := m.receive(n, 100)
 			require.Len(r, got, m.left(m.available()))
 			require.Zero(r, n.ack(got...))
 			for _, received := range got {

@@ -220,7 +220,7 @@ func (q *queue) takeOut(s *spot) {
 	told := s.GetMessage()
 	procedure.WriteRow(q.tx, s.key, &internalv1.QueueMessage{
 		Message:     &flotillav1.Message{Id: told.GetId(), Priority: told.GetPriority(), Group: told.GetGroup()},
-		KeptUntilMs: max(q.tx.ClockMS(), 1), TakenOut: true,
+		KeptUntilMs: max(q.laneClockMS(l.id), 1), TakenOut: true,
 	})
 	q.Ready--
 	l.TakenOut++

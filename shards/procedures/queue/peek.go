@@ -34,11 +34,11 @@ func peek(rows procedure.Rows, req *flotillav1.PeekMessagesRequest) (*flotillav1
 	return response, nil
 }
 
-// readyMessages yields the messages that are available to receivers, one lane after another. It advances the lanes only in
-// memory, so the stored queue does not change.
+// readyMessages yields the messages that are available to receivers, or would be without pauses and limits, one lane after
+// another. It advances the lanes only in memory, so the stored queue does not change.
 func (q *queue) readyMessages(skip, limit int) iter.Seq[*flotillav1.Message] {
 	return func(yield func(*flotillav1.Message) bool) {
-		for l := range q.servableLanes(skip + limit) {
+		for l := range q.availableLanes(skip + limit) {
 			for l.ready() > 0 {
 				place := l.next()
 				l.pass()

@@ -18,7 +18,7 @@ func (q *queue) allowsPrefetch() bool {
 	if q.attemptTimeoutMS() > 0 {
 		return false
 	}
-	return !predatesParking(q.tx) && !s.GetFifo() && s.GetDeliveriesMax() != 1 && q.bounds() == bounds{} && q.groupBounds() == bounds{}
+	return !predatesParking(q.tx) && !s.GetFifo() && s.GetDeliveriesMax() != 1 && q.bounds() == bounds{} && !q.limitsGroups()
 }
 
 // startedAtOnce returns how many messages a receive asks for that its caller starts immediately.

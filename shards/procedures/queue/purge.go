@@ -32,24 +32,34 @@ func purge(tx procedure.Tx, req *flotillav1.PurgeQueueRequest) (*flotillav1.Purg
 
 	// Even an empty queue may have rows that must be deleted: the rows of groups, and the placeholders of canceled messages.
 	if !q.predatesEmptyRemoval() {
-		tx.SetRow(procedure.NumberedKey(removalRows, q.name, q.GetLife(), 0), nil)
-		tx.WakeAt(tx.ClockMS(), q.timer(timerRemoval, 0))
+		q.startRemoval()
 	}
 
 	if req.GetRemove() {
 		q.dropNotes()
 		q.dropTarget()
+		q.dropControls()
 		tx.DeleteRow(stateKey(q.name))
 		return response, nil
 	}
 
-	q.QueueState = &internalv1.QueueState{Settings: q.GetSettings(), Counts: q.GetCounts(), Noted: q.GetNoted(), Push: q.GetPush(), HandleKey: q.GetHandleKey()}
+	q.QueueState = &internalv1.QueueState{
+		Settings: q.GetSettings(), Counts: q.GetCounts(), Noted: q.GetNoted(), Push: q.GetPush(), HandleKey: q.GetHandleKey(),
+		PausedSinceMs: q.GetPausedSinceMs(), PausedMs: q.GetPausedMs(), Indexed: q.GetIndexed(),
+		OverridesLife: q.GetOverridesLife(), Overrides: q.GetOverrides(), PausedGroups: q.GetPausedGroups(), GroupsWerePaused: q.GetPausedGroups() > 0,
+	}
 	if rate != 0 {
 		q.Room = &internalv1.QueueRoom{FullNs: rate}
 	}
 	q.change()
 	s.save()
 	return response, nil
+}
+
+// startRemoval sets the timer that deletes the rows of the queue's generation.
+func (q *queue) startRemoval() {
+	q.tx.SetRow(procedure.NumberedKey(removalRows, q.name, q.GetLife(), 0), nil)
+	q.tx.WakeAt(q.tx.ClockMS(), q.timer(timerRemoval, 0))
 }
 
 // remove deletes a slice of the rows of a purged generation, and sets a timer for the rest.

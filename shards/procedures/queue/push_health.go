@@ -42,14 +42,14 @@ func resetHealth(p *internalv1.PushStatus) {
 	p.HeldBy, p.NextAttemptMs = 0, 0
 }
 
-// pushes reports whether the queue has a target that is neither paused nor disabled.
+// pushes reports whether the queue has a target that is not disabled, and neither the queue nor the target is paused.
 func (q *queue) pushes() bool {
 	p := q.GetPush()
-	return p != nil && p.GetPaused() == 0 && !p.GetDisabled()
+	return p != nil && p.GetPaused() == 0 && !p.GetDisabled() && !q.paused()
 }
 
-// pushClockMS returns the push target's own clock. It advances with the shard clock, but stops while the target is paused or
-// disabled.
+// pushClockMS returns the push target's own clock. It advances with the shard clock, but stops while the queue or the target
+// is paused, or the target is disabled.
 func (q *queue) pushClockMS() uint64 {
 	now := cmp.Or(q.GetPush().GetPausedSinceMs(), q.tx.ClockMS())
 	return now - min(now, q.GetPush().GetPausedMs())

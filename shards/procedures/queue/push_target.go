@@ -32,10 +32,6 @@ var (
 		Message: "the push target's secrets were encrypted for another tenant or cluster", Advice: "set the target again, with its secrets",
 		Metadata: refusal.Metadata{"state": "secrets unavailable"},
 	})
-	errNoSpaceForTarget = refusal.ByState(refusal.Error{
-		Reason: flotillav1.Reason_REASON_QUOTA_EXCEEDED, Code: codes.ResourceExhausted,
-		Message: "the namespace has reached stored_bytes_max or keys_max", Advice: "delete data, or ask for a higher limit",
-	})
 )
 
 // declareChangePush declares the operation that changes a push target. The operation is exempt from the storage quota, so that a
@@ -180,7 +176,7 @@ func (q *queue) setTarget(req *internalv1.ChangePushRequest) error {
 		target.Secret, target.PreviousSecret, target.PreviousUntilMs = old.GetSecret(), old.GetPreviousSecret(), old.GetPreviousUntilMs()
 	}
 	if old == nil && q.tx.Full() || !procedure.FitsOptionalText(q.tx, proto.Size(target)-proto.Size(old)) {
-		return errNoSpaceForTarget
+		return errNoSpace
 	}
 
 	// A version mismatch is reported after all other errors. A client can therefore validate a change without making it, by

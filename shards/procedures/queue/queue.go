@@ -19,9 +19,11 @@ type queue struct {
 	lanes   map[laneID]*lane
 	visited []*lane
 	// groups caches the groups that the operation has read, and grouped lists them in the order in which they were first read.
-	// Both are used only if the queue has per-group limits.
+	// Both are used only for groups that have limits.
 	groups  map[string]*group
 	grouped []*group
+	// overrides caches the overrides that the operation has looked up, with nil for a group that has none.
+	overrides map[string]*internalv1.QueueOverride
 	// headBytes is the size of the messages that headSentMS has read.
 	headBytes int
 	// target caches the row of the push target.
@@ -113,7 +115,8 @@ func (q *queue) save() {
 
 // idle reports whether the queue has no state that needs to be kept.
 func (q *queue) idle() bool {
-	return q.GetSettings() == nil && !q.GetNoted() && q.GetPush() == nil && q.messages() == 0 && q.GetDedupFirst() == ""
+	return q.GetSettings() == nil && !q.GetNoted() && q.GetPush() == nil && q.messages() == 0 && q.GetDedupFirst() == "" &&
+		!q.paused() && q.GetOverrides() == 0
 }
 
 func (q *queue) messages() uint64 { return q.GetReady() + q.GetInFlight() + q.GetDelayed() }
@@ -126,6 +129,7 @@ func (q *queue) change() {
 		q.Life = q.tx.NextToken()
 	}
 	q.recountOnce()
+	q.startIndex()
 	if q.GetCounts() == nil {
 		q.Counts = &flotillav1.QueueCounts{}
 	}

@@ -20,21 +20,26 @@ func get(rows procedure.Rows, req *flotillav1.GetQueueRequest) (*flotillav1.GetQ
 func (q *queue) describe() *flotillav1.Queue {
 	told := &flotillav1.Queue{
 		Name: q.name, Settings: q.effectiveSettings(), Ready: q.GetReady(), InFlight: q.GetInFlight(), Delayed: q.GetDelayed(),
-		Stopped: q.GetStopped(), Counts: procedure.OrNew(q.GetCounts()), AtLimit: q.atLimit(), HasPushTarget: q.GetPush() != nil,
+		Stopped: q.GetStopped(), Counts: procedure.OrNew(q.GetCounts()), AtLimit: q.atLimit() && !q.paused(), HasPushTarget: q.GetPush() != nil,
+		Pause: q.pauseOf(nil), PausedGroups: q.GetPausedGroups(),
 	}
 	if q.GetSettings().GetDeadLetterQueue() != "" || q.GetCounts().GetDead() > 0 {
 		told.Dead = openQueue(q.rows, q.deadLetterQueue()).messages()
 	}
 	var oldest uint64
-	for l := range q.servableLanes(lanesScannedMax) {
-		if sent := q.headSentMS(l); sent != 0 && (oldest == 0 || sent < oldest) {
-			oldest = sent
-		}
+	for l := range q.availableLanes(lanesScannedMax) {
+		oldest = earlier(oldest, q.headSentMS(l))
 	}
-	if oldest != 0 {
-		told.OldestAt = procedure.Time(oldest)
-	}
+	told.OldestAt = timeIfSet(oldest)
 	return told
+}
+
+// earlier returns the earlier of two times, where 0 means none.
+func earlier(a, b uint64) uint64 {
+	if a == 0 || b != 0 && b < a {
+		return b
+	}
+	return a
 }
 
 // ShowsDead reports whether a caller who may see a queue may also see the size of its dead-letter queue. The default dead-letter
@@ -44,17 +49,20 @@ func ShowsDead(permissions tenancy.Permissions, namespace string, q *flotillav1.
 	return name == "" || mayRead(permissions, namespace, name)
 }
 
-// servableLanes iterates over the lanes that have messages to deliver, roughly in delivery order. It yields at most the given
-// number of lanes.
-func (q *queue) servableLanes(most int) iter.Seq[*lane] {
+// availableLanes iterates over the lanes that have messages to deliver, roughly in delivery order, and then over those of paused and
+// limited groups. It yields at most the given number of lanes of each kind.
+func (q *queue) availableLanes(most int) iter.Seq[*lane] {
 	return func(yield func(*lane) bool) {
-		for _, r := range q.GetRings() {
-			for next := r.GetFirst(); next != "" && most > 0; most-- {
-				l := q.lane(laneID{r.GetPriority(), next[len(link):]})
-				if !yield(l) {
-					return
+		for _, rings := range [][]*internalv1.QueueRing{q.GetRings(), q.GetWithheldRings()} {
+			left := most
+			for _, r := range rings {
+				for next := r.GetFirst(); next != "" && left > 0; left-- {
+					l := q.lane(laneID{r.GetPriority(), next[len(link):]})
+					if !yield(l) {
+						return
+					}
+					next = l.GetBehind()
 				}
-				next = l.GetBehind()
 			}
 		}
 	}

@@ -131,7 +131,7 @@ func (q *queue) deliver(l *lane, d *delivery, how manner) (_ *flotillav1.Message
 
 	place := l.next()
 	m := q.readMessage(q.messageKey(l.id, place))
-	if expired(m, q.tx.ClockMS()) {
+	if q.expired(m) {
 		q.expire(m)
 		q.shift(l)
 		q.settle(l)
@@ -225,19 +225,23 @@ func kept(answer *flotillav1.ReceiveMessagesResponse) *flotillav1.ReceiveMessage
 }
 
 // recall rebuilds the response for a retried receive from the stored receipt. The response contains only those messages of the
-// delivery that are still in flight.
+// delivery that are still in flight, and are not paused.
 func recall(tx procedure.Tx, req *flotillav1.ReceiveMessagesRequest, kept *flotillav1.ReceiveMessagesResponse) (*flotillav1.ReceiveMessagesResponse, error) {
 	response := &flotillav1.ReceiveMessagesResponse{}
 	q := openQueue(tx, req.GetQueue())
 	number, _, _ := ofReceipt(kept.GetMessages()[0].GetReceipt())
 	d, receipted := q.receipted(number)
 	for _, given := range receipted {
+		if q.pausedFor(given.GetGroup()) {
+			continue
+		}
 		m := q.readMessage(q.messageKey(laneID{given.GetPriority(), given.GetGroup()}, given.GetPlace()))
 		response.Messages = append(response.Messages, d.deliveredMessage(m, given, tx.ClockMS()))
 	}
-	if response.Over = len(response.GetMessages()) == 0; !response.GetOver() && !predatesParking(tx) {
+	if response.Over = len(response.GetMessages()) == 0; len(receipted) > 0 && !predatesParking(tx) {
 		d = q.delivery(number)
-		d.Retried = true // see undoReceive
+		d.Retried = d.GetRetried() || !response.GetOver() // see undoReceive
+		q.markWithheld(d)
 		procedure.WriteRow(tx, q.deliveryKey(number), d.QueueDelivery)
 	}
 	return response, nil

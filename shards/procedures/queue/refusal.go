@@ -52,6 +52,24 @@ var (
 		Reason: flotillav1.Reason_REASON_VERSION_MISMATCH, Code: codes.FailedPrecondition, HTTPStatus: 412,
 		Message: "the queue's version does not match the request", Advice: "nothing was changed; read the queue again",
 	})
+	errOtherPause = refusal.ByState(refusal.Error{
+		Reason: flotillav1.Reason_REASON_VERSION_MISMATCH, Code: codes.FailedPrecondition, HTTPStatus: 412,
+		Message: "the pause has ended, or another pause has replaced it", Advice: "nothing was changed; read the queue or the group again",
+	})
+	errOtherLimits = refusal.ByState(refusal.Error{
+		Reason: flotillav1.Reason_REASON_VERSION_MISMATCH, Code: codes.FailedPrecondition, HTTPStatus: 412,
+		Message: "the group's limits do not match the request", Advice: "nothing was changed; read the group again",
+	})
+	errTooManyOverrides = refusal.ByState(refusal.Error{
+		Reason: flotillav1.Reason_REASON_QUOTA_EXCEEDED, Code: codes.ResourceExhausted,
+		Message:  "the queue already has 10,000 groups that are paused or have their own limits",
+		Advice:   "unpause another group or remove its limits, or set limits for all groups in the queue's settings",
+		Metadata: refusal.Metadata{"limit": "queue_group_overrides_max", "value": overridesMax},
+	})
+	errNoSpace = refusal.ByState(refusal.Error{
+		Reason: flotillav1.Reason_REASON_QUOTA_EXCEEDED, Code: codes.ResourceExhausted,
+		Message: "the namespace has reached stored_bytes_max or keys_max", Advice: "delete data, or ask for a higher limit",
+	})
 	errNoTarget = refusal.ByState(refusal.Error{
 		Reason: flotillav1.Reason_REASON_WRONG_STATE, Code: codes.FailedPrecondition, HTTPStatus: 409,
 		Message: "the target queue of the next dead letter does not exist", Advice: "nothing was changed; create that queue, or choose another target",

@@ -127,11 +127,9 @@ func (q *queue) superseded(m *internalv1.QueueMessage, overtaken bool) bool {
 func (q *queue) overwrite(old *spot, m *internalv1.QueueMessage) {
 	q.Counts.Sent++
 	l := q.laneToChange(old.lane)
-	if kept := ms(q.GetSettings().GetRetention()); kept > 0 {
-		m.KeptUntilMs = q.tx.ClockMS() + kept
-		if l.GetExpiresMs() == 0 || l.GetExpiresMs() > m.GetKeptUntilMs() {
-			q.expireAt(l, m.GetKeptUntilMs())
-		}
+	q.startRetention(m, moment{})
+	if at := q.expiryMS(m); at != 0 && (l.GetExpiresMs() == 0 || l.GetExpiresMs() > at) {
+		q.expireAt(l, at)
 	}
 	l.Mixed = l.GetMixed() || m.GetKeptUntilMs() != old.GetKeptUntilMs()
 	if old.place == l.next() {

@@ -24,6 +24,7 @@ import (
 //	12 | name                      -> internal.v1.JobTotals of the queue's listed batches, see job_share.go
 //	13 | name | 0xff | number (8 B) -> nothing; lists a batch
 //	14 | ^size class (1 B) | name  -> nothing; orders the queues by their share of the finished jobs
+//	15 | name                      -> v1.QueuePause, while the queue is paused
 //	3 | name | 0xff | life (8 B) | ... is the prefix of a generation's contents:
 //	    1 | priority (1 B) | group                       -> internal.v1.QueueLane
 //	    2 | priority (1 B) | group | 0xff | place (8 B)  -> internal.v1.QueueMessage
@@ -39,6 +40,8 @@ import (
 //	    10 | delivery (8 B)                              -> nothing; marks the delivery as orphaned
 //	    11 | unique key                                  -> internal.v1.QueueDedup, see replacementStarted
 //	    12 | source queue | 0xff | unique key            -> internal.v1.QueueDedup, see deadReplacementStored
+//	    13 | ^size class (1 B) | priority (1 B) | group  -> nothing; orders the lanes by size, see group_index.go
+//	    14 | group                                       -> internal.v1.QueueOverride, in a generation of their own: see override.go
 //
 // The names of timers and lease attachments also include the generation (life). Groups are UTF-8, like queue names.
 const (
@@ -56,6 +59,7 @@ const (
 	shareRows    = 12
 	listedRows   = 13
 	rankRows     = 14
+	pauseRows    = 15
 
 	laneRows     = 1
 	messageRows  = 2
@@ -69,11 +73,15 @@ const (
 	orphanRows   = 10 // above deliveryRows, because a purge needs these rows to delete a delivery
 	startedRows  = 11
 	buriedRows   = 12
+	sizeRows     = 13
+	overrideRows = 14
 )
 
 func stateKey(name string) []byte { return append([]byte{stateRows}, name...) }
 
 func notesKey(name string) []byte { return append([]byte{notesRows}, name...) }
+
+func pauseKey(name string) []byte { return append([]byte{pauseRows}, name...) }
 
 func jobKey(id uint64) []byte {
 	return binary.BigEndian.AppendUint64(append(make([]byte, 0, 9), jobRows), id)
@@ -128,6 +136,14 @@ func (q *queue) startedKey(key string) []byte { return append(q.key(startedRows,
 
 func (q *queue) buriedKey(source, key string) []byte {
 	return append(append(append(q.key(buriedRows, len(source)+1+len(key)), source...), procedure.NameEnd), key...)
+}
+
+func (q *queue) sizeKey(class uint32, id laneID) []byte {
+	return append(append(q.key(sizeRows, 2+len(id.group)), ^byte(class), byte(id.priority)), id.group...)
+}
+
+func (q *queue) overrideKey(group string) []byte {
+	return append(append(procedure.NumberedKey(contentRows, q.name, q.GetOverridesLife(), 1+len(group)), overrideRows), group...)
 }
 
 func (q *queue) recountKey() []byte { return q.key(recountRows, 0) }

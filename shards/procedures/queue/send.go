@@ -178,13 +178,7 @@ func (q *queue) add(m *internalv1.QueueMessage, when moment) {
 
 // put is like add, but does not count the message as sent.
 func (q *queue) put(m *internalv1.QueueMessage, when moment) {
-	m.KeptUntilMs, m.KeptForMs = 0, 0
-	if kept := ms(q.GetSettings().GetRetention()); kept > 0 {
-		m.KeptUntilMs = q.tx.ClockMS() + q.until(when) + kept
-		if when.calendar && !predatesWallClockDelays(q.tx) {
-			m.KeptForMs = kept
-		}
-	}
+	q.startRetention(m, when)
 	if when != (moment{}) {
 		q.delay(m, when)
 	} else {

@@ -57,24 +57,27 @@ func checkSet(req *flotillav1.SetQueueRequest) error {
 	)
 }
 
+const notForFIFO = "does not apply to FIFO queues, which have one message in flight per group"
+
+func checkInFlightMax(field string, most uint32) error {
+	return procedure.Require(most <= inFlightMax, field, "must be 1 to %d, or 0 for no limit", inFlightMax)
+}
+
+func checkRate(field string, perSecond float64) error {
+	return procedure.Require(perSecond == 0 || perSecond >= rateMin && perSecond <= rateMax, field,
+		"must be from 0.0000116 (one per day) to %d, or 0 for no limit", rateMax)
+}
+
 // checkLimits validates the delivery limits.
 func checkLimits(s *flotillav1.QueueSettings) error {
-	within := func(field string, most uint32) error {
-		return procedure.Require(most <= inFlightMax, field, "must be 1 to %d, or 0 for no limit", inFlightMax)
-	}
-	rate := func(field string, perSecond float64) error {
-		return procedure.Require(perSecond == 0 || perSecond >= rateMin && perSecond <= rateMax, field,
-			"must be from 0.0000116 (one per day) to %d, or 0 for no limit", rateMax)
-	}
 	all, each := s.GetInFlightMax(), s.GetGroupInFlightMax()
 	rateOfAll, rateOfEach := s.GetDeliveriesPerSecond(), s.GetGroupDeliveriesPerSecond()
 	return cmp.Or(
-		within("settings.in_flight_max", all),
-		within("settings.group_in_flight_max", each),
-		rate("settings.deliveries_per_second", rateOfAll),
-		rate("settings.group_deliveries_per_second", rateOfEach),
-		procedure.Require(each == 0 || !s.GetFifo(), "settings.group_in_flight_max",
-			"does not apply to FIFO queues, which have one message in flight per group"),
+		checkInFlightMax("settings.in_flight_max", all),
+		checkInFlightMax("settings.group_in_flight_max", each),
+		checkRate("settings.deliveries_per_second", rateOfAll),
+		checkRate("settings.group_deliveries_per_second", rateOfEach),
+		procedure.Require(each == 0 || !s.GetFifo(), "settings.group_in_flight_max", notForFIFO),
 		procedure.Require(all == 0 || each <= all, "settings.group_in_flight_max", "must not exceed in_flight_max, the limit for all groups together: lower or omit it"),
 		procedure.Require(rateOfAll == 0 || rateOfEach <= rateOfAll, "settings.group_deliveries_per_second",
 			"must not exceed deliveries_per_second, the limit for all groups together: lower or omit it"),

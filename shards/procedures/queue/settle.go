@@ -58,6 +58,7 @@ func (q *queue) deleteDelivered(given *internalv1.QueueDelivered) {
 
 func nack(tx procedure.Tx, req *flotillav1.NackMessagesRequest) (*flotillav1.NackMessagesResponse, error) {
 	why := redelivery{delayMS: ms(req.GetDelay()), untried: req.GetUntried()}
+	why.snoozes = why.untried && why.delayMS > 0 && !predatesSnoozes(tx)
 	if !predatesReasons(tx) {
 		if err := checkReasons(req); err != nil {
 			return nil, err
@@ -220,6 +221,8 @@ type redelivery struct {
 	delayMS uint64
 	// untried is true if the consumer did not try to process the message. Such a delivery does not count toward deliveries_max.
 	untried bool
+	// snoozes is true if the consumer postpones the message. That is neither an attempt nor a failure, and does not use up retention.
+	snoozes bool
 	// spared is true if the delivery counts, but must not be the message's last, because it may never have started.
 	spared bool
 	// dies is true if the message goes straight to the dead-letter queue.
@@ -278,7 +281,7 @@ func (q *queue) requeue(given *internalv1.QueueDelivered, why redelivery) {
 		return
 	}
 
-	if expired(m, q.tx.ClockMS()) {
+	if q.expired(m) {
 		q.expire(m)
 		return
 	}
@@ -302,6 +305,9 @@ func (q *queue) requeue(given *internalv1.QueueDelivered, why redelivery) {
 	}
 
 	q.claim(m)
+	if why.delayMS > 0 {
+		q.keepForRetry(m, why)
+	}
 	if why.delayMS > 0 && !settings.GetFifo() {
 		q.delay(m, q.after(why.delayMS))
 		return
@@ -334,6 +340,8 @@ func (q *queue) wakeVisibility(number uint64) {
 			d.Messages = append(d.Messages, given)
 		case given.GetAcked():
 			q.ack(given)
+		case given.GetWithheld():
+			q.redeliver(given, redelivery{untried: true})
 		case d.outOfTime(given):
 			q.redeliver(given, redelivery{reason: reason{cause: causeAttemptTimedOut}})
 		case given.GetAbandoned():

@@ -24,8 +24,9 @@ const (
 	timerLanes // continues updating the rings, starting at a given lane
 	timerRecount
 	timerPush
-	timerOrphans // returns the messages of ended leases
-	timerJobs    // deletes finished jobs; its name has a batch number in place of a generation
+	timerOrphans  // returns the messages of ended leases
+	timerJobs     // deletes finished jobs; its name has a batch number in place of a generation
+	timerBackfill // continues indexing the lanes of an earlier feature level
 )
 
 func timerKinds() map[byte]string {
@@ -34,6 +35,7 @@ func timerKinds() map[byte]string {
 		timerRemoval: "purge", timerExpiry: "retention", timerHeld: "retry delay", timerMoments: "delay",
 		timerLatest: "delay fallback", timerRate: "rate", timerGroup: "group rate", timerLanes: "group limits",
 		timerRecount: "recount", timerPush: "push reminder", timerOrphans: "orphans", timerJobs: "finished jobs",
+		timerBackfill: "group index",
 	}
 }
 
@@ -87,7 +89,9 @@ func wake(tx procedure.Tx, name []byte) {
 	case timerGroup:
 		q.wakeGroup(string(rest[1:]))
 	case timerLanes:
-		q.wakeLanes(laneID{uint32(rest[0]), string(rest[1:])})
+		q.wakeLanes(timerLanes, laneID{uint32(rest[0]), string(rest[1:])})
+	case timerBackfill:
+		q.wakeBackfill(laneID{uint32(rest[0]), string(rest[1:])})
 	case timerRecount:
 		q.wakeRecount()
 	case timerPush:
@@ -128,11 +132,8 @@ func (q *queue) wakeExpiry(id laneID) {
 	waited := l.GetStopped() || l.GetHeldUntilMs() != 0
 	for looked := 0; l.ready() > 0; looked++ {
 		m := q.readMessage(q.messageKey(l.id, l.next()))
-		if !expired(m, q.tx.ClockMS()) || q.sliceDone(looked) {
-			if l.ExpiresMs = m.GetKeptUntilMs(); l.GetExpiresMs() != 0 {
-				l.ExpiresMs = q.notBeforeNow(l.GetExpiresMs())
-				q.tx.WakeAt(l.GetExpiresMs(), q.laneTimer(timerExpiry, id))
-			}
+		if !q.expired(m) || q.sliceDone(looked) {
+			q.watchExpiry(l, m)
 			break
 		}
 		q.expire(m)

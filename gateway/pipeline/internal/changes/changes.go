@@ -117,6 +117,12 @@ func describe(req proto.Message) Change {
 		return change(r.GetQueue(), "message %d rescheduled", r.GetId())
 	case *flotillav1.ResumeGroupRequest:
 		return change(r.GetQueue(), "message group resumed%s", either(r.GetSkip(), ", skipping a message", ""))
+	case *flotillav1.PauseQueueRequest:
+		return change(r.GetQueue(), "%s paused", queueOrGroup(r.Group))
+	case *flotillav1.UnpauseQueueRequest:
+		return change(r.GetQueue(), "%s unpaused", queueOrGroup(r.Group))
+	case *flotillav1.SetGroupLimitsRequest:
+		return change(r.GetQueue(), "limits of message group %s set", printable(r.GetGroup()))
 
 	case *flotillav1.PutScheduleRequest:
 		return change(r.GetSchedule().GetName(), "schedule set")
@@ -170,16 +176,24 @@ func changedNothing(response proto.Message) bool {
 		return !r.GetDeregistered()
 	case *flotillav1.ResumeGroupResponse:
 		return !r.GetResumed()
+	case *flotillav1.PauseQueueResponse:
+		return r.GetAlreadyPaused()
+	case *flotillav1.UnpauseQueueResponse:
+		return !r.GetWasPaused()
 	case interface{ GetDeleted() bool }:
 		return !r.GetDeleted()
 	}
 	return false
 }
 
-// methodOf returns the name of a request's RPC. Each is declared in the same file as its request.
+// methodOf returns the name of a request's RPC. Each is declared in the same file as its request, except for the queue controls.
 func methodOf(req proto.Message) string {
 	message := req.ProtoReflect().Descriptor()
-	return string(message.ParentFile().Services().Get(0).Name()) + "." + strings.TrimSuffix(string(message.Name()), "Request")
+	file := message.ParentFile()
+	if file == flotillav1.File_flotilla_v1_queue_control_proto {
+		file = flotillav1.File_flotilla_v1_queue_proto
+	}
+	return string(file.Services().Get(0).Name()) + "." + strings.TrimSuffix(string(message.Name()), "Request")
 }
 
 func change[N string | []byte](name N, format string, args ...any) Change {
@@ -200,6 +214,13 @@ func printable[N string | []byte](name N) string {
 		text = strconv.Quote(text)
 	}
 	return text + more
+}
+
+func queueOrGroup(group *string) string {
+	if group == nil {
+		return "queue"
+	}
+	return "message group " + printable(*group)
 }
 
 func destination(queue string) string { return either(queue == "", "", " to "+printable(queue)) }

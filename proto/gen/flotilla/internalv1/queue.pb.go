@@ -79,7 +79,27 @@ type QueueState struct {
 	// True if this generation has held a tracked message.
 	HasJobs bool `protobuf:"varint,26,opt,name=has_jobs,json=hasJobs,proto3" json:"has_jobs,omitempty"`
 	// The number of the JobBatch to which the queue last added a job.
-	JobBatch      uint64 `protobuf:"varint,27,opt,name=job_batch,json=jobBatch,proto3" json:"job_batch,omitempty"`
+	JobBatch uint64 `protobuf:"varint,27,opt,name=job_batch,json=jobBatch,proto3" json:"job_batch,omitempty"`
+	// When the queue was paused, on the shard clock, or 0 if it is not paused.
+	PausedSinceMs uint64 `protobuf:"varint,28,opt,name=paused_since_ms,json=pausedSinceMs,proto3" json:"paused_since_ms,omitempty"`
+	// The total length of the queue's earlier pauses.
+	PausedMs uint64 `protobuf:"varint,29,opt,name=paused_ms,json=pausedMs,proto3" json:"paused_ms,omitempty"`
+	// The generation number in the keys of the QueueOverride rows, or 0 if there are none. A purge does not change it.
+	OverridesLife uint64 `protobuf:"varint,30,opt,name=overrides_life,json=overridesLife,proto3" json:"overrides_life,omitempty"`
+	// The number of QueueOverride rows.
+	Overrides uint64 `protobuf:"varint,31,opt,name=overrides,proto3" json:"overrides,omitempty"`
+	// The number of paused groups.
+	PausedGroups uint64 `protobuf:"varint,32,opt,name=paused_groups,json=pausedGroups,proto3" json:"paused_groups,omitempty"`
+	// True if a group has been paused in this generation, so that a lane's clock can differ from the queue's.
+	GroupsWerePaused bool `protobuf:"varint,33,opt,name=groups_were_paused,json=groupsWerePaused,proto3" json:"groups_were_paused,omitempty"`
+	// True if a lane has set QueueLane.expiry_suspended during the queue's pause.
+	ExpirySuspended bool `protobuf:"varint,34,opt,name=expiry_suspended,json=expirySuspended,proto3" json:"expiry_suspended,omitempty"`
+	// From feature level 13: true if withheld_rings and QueueLane.size_class are maintained.
+	Indexed bool `protobuf:"varint,35,opt,name=indexed,proto3" json:"indexed,omitempty"`
+	// With `indexed`, true until all lanes from earlier feature levels have been indexed.
+	Backfilling bool `protobuf:"varint,36,opt,name=backfilling,proto3" json:"backfilling,omitempty"`
+	// The rings of lanes that only their group's pause or limits keep from being served.
+	WithheldRings []*QueueRing `protobuf:"bytes,37,rep,name=withheld_rings,json=withheldRings,proto3" json:"withheld_rings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -303,6 +323,140 @@ func (x *QueueState) GetJobBatch() uint64 {
 	return 0
 }
 
+func (x *QueueState) GetPausedSinceMs() uint64 {
+	if x != nil {
+		return x.PausedSinceMs
+	}
+	return 0
+}
+
+func (x *QueueState) GetPausedMs() uint64 {
+	if x != nil {
+		return x.PausedMs
+	}
+	return 0
+}
+
+func (x *QueueState) GetOverridesLife() uint64 {
+	if x != nil {
+		return x.OverridesLife
+	}
+	return 0
+}
+
+func (x *QueueState) GetOverrides() uint64 {
+	if x != nil {
+		return x.Overrides
+	}
+	return 0
+}
+
+func (x *QueueState) GetPausedGroups() uint64 {
+	if x != nil {
+		return x.PausedGroups
+	}
+	return 0
+}
+
+func (x *QueueState) GetGroupsWerePaused() bool {
+	if x != nil {
+		return x.GroupsWerePaused
+	}
+	return false
+}
+
+func (x *QueueState) GetExpirySuspended() bool {
+	if x != nil {
+		return x.ExpirySuspended
+	}
+	return false
+}
+
+func (x *QueueState) GetIndexed() bool {
+	if x != nil {
+		return x.Indexed
+	}
+	return false
+}
+
+func (x *QueueState) GetBackfilling() bool {
+	if x != nil {
+		return x.Backfilling
+	}
+	return false
+}
+
+func (x *QueueState) GetWithheldRings() []*QueueRing {
+	if x != nil {
+		return x.WithheldRings
+	}
+	return nil
+}
+
+// QueueOverride is the row of a message group that is paused or has its own limits.
+type QueueOverride struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The pause, if any.
+	Pause *v1.QueuePause `protobuf:"bytes,1,opt,name=pause,proto3" json:"pause,omitempty"`
+	// When the group was paused, on the queue's retention clock, or 0 if it is not paused.
+	PausedSinceMs uint64 `protobuf:"varint,2,opt,name=paused_since_ms,json=pausedSinceMs,proto3" json:"paused_since_ms,omitempty"`
+	// The limits, if any.
+	Limits        *v1.GroupLimits `protobuf:"bytes,3,opt,name=limits,proto3" json:"limits,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *QueueOverride) Reset() {
+	*x = QueueOverride{}
+	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *QueueOverride) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*QueueOverride) ProtoMessage() {}
+
+func (x *QueueOverride) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use QueueOverride.ProtoReflect.Descriptor instead.
+func (*QueueOverride) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_queue_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *QueueOverride) GetPause() *v1.QueuePause {
+	if x != nil {
+		return x.Pause
+	}
+	return nil
+}
+
+func (x *QueueOverride) GetPausedSinceMs() uint64 {
+	if x != nil {
+		return x.PausedSinceMs
+	}
+	return 0
+}
+
+func (x *QueueOverride) GetLimits() *v1.GroupLimits {
+	if x != nil {
+		return x.Limits
+	}
+	return nil
+}
+
 // QueueRoom is the limiter state of a queue, or the row of a group's rate limiter.
 type QueueRoom struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -318,7 +472,7 @@ type QueueRoom struct {
 
 func (x *QueueRoom) Reset() {
 	*x = QueueRoom{}
-	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[1]
+	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -330,7 +484,7 @@ func (x *QueueRoom) String() string {
 func (*QueueRoom) ProtoMessage() {}
 
 func (x *QueueRoom) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[1]
+	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -343,7 +497,7 @@ func (x *QueueRoom) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueRoom.ProtoReflect.Descriptor instead.
 func (*QueueRoom) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_queue_proto_rawDescGZIP(), []int{1}
+	return file_flotilla_internal_v1_queue_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *QueueRoom) GetLeft() uint64 {
@@ -372,7 +526,7 @@ type QueueRing struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The priority.
 	Priority uint32 `protobuf:"varint,1,opt,name=priority,proto3" json:"priority,omitempty"`
-	// The bit length of (in-flight count / 8).
+	// The bit length of (in-flight count / 8), or 127 for one of QueueState.withheld_rings.
 	Load uint32 `protobuf:"varint,2,opt,name=load,proto3" json:"load,omitempty"`
 	// The groups of the first and the last lane.
 	First string `protobuf:"bytes,3,opt,name=first,proto3" json:"first,omitempty"`
@@ -384,7 +538,7 @@ type QueueRing struct {
 
 func (x *QueueRing) Reset() {
 	*x = QueueRing{}
-	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[2]
+	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -396,7 +550,7 @@ func (x *QueueRing) String() string {
 func (*QueueRing) ProtoMessage() {}
 
 func (x *QueueRing) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[2]
+	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -409,7 +563,7 @@ func (x *QueueRing) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueRing.ProtoReflect.Descriptor instead.
 func (*QueueRing) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_queue_proto_rawDescGZIP(), []int{2}
+	return file_flotilla_internal_v1_queue_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *QueueRing) GetPriority() uint32 {
@@ -483,14 +637,20 @@ type QueueLane struct {
 	// ReceiveMessagesRequest.sqs_rules. Otherwise empty.
 	Turns []uint64 `protobuf:"varint,18,rep,packed,name=turns,proto3" json:"turns,omitempty"`
 	// When the first waiting message became available, in Unix milliseconds; 0 if it was taken out. Absent if unknown.
-	HeadSentMs    *uint64 `protobuf:"varint,19,opt,name=head_sent_ms,json=headSentMs,proto3,oneof" json:"head_sent_ms,omitempty"`
+	HeadSentMs *uint64 `protobuf:"varint,19,opt,name=head_sent_ms,json=headSentMs,proto3,oneof" json:"head_sent_ms,omitempty"`
+	// How far the lane's retention clock is behind the queue's, because of its group's earlier pauses.
+	PausedMs uint64 `protobuf:"varint,20,opt,name=paused_ms,json=pausedMs,proto3" json:"paused_ms,omitempty"`
+	// True if the retention timer fired during a pause, and must be set again when the pause ends.
+	ExpirySuspended bool `protobuf:"varint,21,opt,name=expiry_suspended,json=expirySuspended,proto3" json:"expiry_suspended,omitempty"`
+	// The size class under which the lane is indexed, or 0 if it is not.
+	SizeClass     uint32 `protobuf:"varint,22,opt,name=size_class,json=sizeClass,proto3" json:"size_class,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *QueueLane) Reset() {
 	*x = QueueLane{}
-	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[3]
+	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -502,7 +662,7 @@ func (x *QueueLane) String() string {
 func (*QueueLane) ProtoMessage() {}
 
 func (x *QueueLane) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[3]
+	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -515,7 +675,7 @@ func (x *QueueLane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueLane.ProtoReflect.Descriptor instead.
 func (*QueueLane) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_queue_proto_rawDescGZIP(), []int{3}
+	return file_flotilla_internal_v1_queue_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *QueueLane) GetFirst() uint64 {
@@ -651,13 +811,34 @@ func (x *QueueLane) GetHeadSentMs() uint64 {
 	return 0
 }
 
+func (x *QueueLane) GetPausedMs() uint64 {
+	if x != nil {
+		return x.PausedMs
+	}
+	return 0
+}
+
+func (x *QueueLane) GetExpirySuspended() bool {
+	if x != nil {
+		return x.ExpirySuspended
+	}
+	return false
+}
+
+func (x *QueueLane) GetSizeClass() uint32 {
+	if x != nil {
+		return x.SizeClass
+	}
+	return 0
+}
+
 // QueueMessage is the row of a message.
 type QueueMessage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The message as consumers see it, without a receipt. Its delivery count includes only failed
 	// deliveries.
 	Message *v1.Message `protobuf:"bytes,1,opt,name=message,proto3" json:"message,omitempty"`
-	// When retention ends on the shard clock, or 0 for never.
+	// When retention ends, or 0 for never. It is on the retention clock of the lane, or of the queue if the message is delayed.
 	KeptUntilMs uint64 `protobuf:"varint,2,opt,name=kept_until_ms,json=keptUntilMs,proto3" json:"kept_until_ms,omitempty"`
 	// The timer to fire when the message is deleted or dead-lettered: a procedure number followed by
 	// a timer name.
@@ -698,7 +879,7 @@ type QueueMessage struct {
 
 func (x *QueueMessage) Reset() {
 	*x = QueueMessage{}
-	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[4]
+	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -710,7 +891,7 @@ func (x *QueueMessage) String() string {
 func (*QueueMessage) ProtoMessage() {}
 
 func (x *QueueMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[4]
+	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -723,7 +904,7 @@ func (x *QueueMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueMessage.ProtoReflect.Descriptor instead.
 func (*QueueMessage) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_queue_proto_rawDescGZIP(), []int{4}
+	return file_flotilla_internal_v1_queue_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *QueueMessage) GetMessage() *v1.Message {
@@ -850,7 +1031,7 @@ type QueueDelivery struct {
 
 func (x *QueueDelivery) Reset() {
 	*x = QueueDelivery{}
-	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[5]
+	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -862,7 +1043,7 @@ func (x *QueueDelivery) String() string {
 func (*QueueDelivery) ProtoMessage() {}
 
 func (x *QueueDelivery) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[5]
+	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -875,7 +1056,7 @@ func (x *QueueDelivery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueDelivery.ProtoReflect.Descriptor instead.
 func (*QueueDelivery) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_queue_proto_rawDescGZIP(), []int{5}
+	return file_flotilla_internal_v1_queue_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *QueueDelivery) GetMessages() []*QueueDelivered {
@@ -949,14 +1130,16 @@ type QueueDelivered struct {
 	// The message's ID, if it is tracked.
 	Job uint64 `protobuf:"varint,16,opt,name=job,proto3" json:"job,omitempty"`
 	// True if it was prefetched, so that its consumer may never have started it.
-	Prefetched    bool `protobuf:"varint,17,opt,name=prefetched,proto3" json:"prefetched,omitempty"`
+	Prefetched bool `protobuf:"varint,17,opt,name=prefetched,proto3" json:"prefetched,omitempty"`
+	// True if a pause kept a retried receive from returning it, so that the delivery does not count when it expires.
+	Withheld      bool `protobuf:"varint,18,opt,name=withheld,proto3" json:"withheld,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *QueueDelivered) Reset() {
 	*x = QueueDelivered{}
-	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[6]
+	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -968,7 +1151,7 @@ func (x *QueueDelivered) String() string {
 func (*QueueDelivered) ProtoMessage() {}
 
 func (x *QueueDelivered) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[6]
+	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -981,7 +1164,7 @@ func (x *QueueDelivered) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueDelivered.ProtoReflect.Descriptor instead.
 func (*QueueDelivered) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_queue_proto_rawDescGZIP(), []int{6}
+	return file_flotilla_internal_v1_queue_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *QueueDelivered) GetNumber() uint32 {
@@ -1103,6 +1286,13 @@ func (x *QueueDelivered) GetPrefetched() bool {
 	return false
 }
 
+func (x *QueueDelivered) GetWithheld() bool {
+	if x != nil {
+		return x.Withheld
+	}
+	return false
+}
+
 // QueueDedup is the row of a deduplication ID or a unique key. A unique key uses only message_id and location.
 type QueueDedup struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1122,7 +1312,7 @@ type QueueDedup struct {
 
 func (x *QueueDedup) Reset() {
 	*x = QueueDedup{}
-	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[7]
+	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1134,7 +1324,7 @@ func (x *QueueDedup) String() string {
 func (*QueueDedup) ProtoMessage() {}
 
 func (x *QueueDedup) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[7]
+	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1147,7 +1337,7 @@ func (x *QueueDedup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueDedup.ProtoReflect.Descriptor instead.
 func (*QueueDedup) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_queue_proto_rawDescGZIP(), []int{7}
+	return file_flotilla_internal_v1_queue_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *QueueDedup) GetMessageId() uint64 {
@@ -1234,7 +1424,7 @@ type JobRecord struct {
 
 func (x *JobRecord) Reset() {
 	*x = JobRecord{}
-	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[8]
+	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1246,7 +1436,7 @@ func (x *JobRecord) String() string {
 func (*JobRecord) ProtoMessage() {}
 
 func (x *JobRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[8]
+	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1259,7 +1449,7 @@ func (x *JobRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRecord.ProtoReflect.Descriptor instead.
 func (*JobRecord) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_queue_proto_rawDescGZIP(), []int{8}
+	return file_flotilla_internal_v1_queue_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *JobRecord) GetQueue() string {
@@ -1421,7 +1611,7 @@ type JobBatch struct {
 
 func (x *JobBatch) Reset() {
 	*x = JobBatch{}
-	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[9]
+	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1433,7 +1623,7 @@ func (x *JobBatch) String() string {
 func (*JobBatch) ProtoMessage() {}
 
 func (x *JobBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[9]
+	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1446,7 +1636,7 @@ func (x *JobBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobBatch.ProtoReflect.Descriptor instead.
 func (*JobBatch) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_queue_proto_rawDescGZIP(), []int{9}
+	return file_flotilla_internal_v1_queue_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *JobBatch) GetQueue() string {
@@ -1503,7 +1693,7 @@ type JobTotals struct {
 
 func (x *JobTotals) Reset() {
 	*x = JobTotals{}
-	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[10]
+	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1515,7 +1705,7 @@ func (x *JobTotals) String() string {
 func (*JobTotals) ProtoMessage() {}
 
 func (x *JobTotals) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[10]
+	mi := &file_flotilla_internal_v1_queue_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1528,7 +1718,7 @@ func (x *JobTotals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobTotals.ProtoReflect.Descriptor instead.
 func (*JobTotals) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_queue_proto_rawDescGZIP(), []int{10}
+	return file_flotilla_internal_v1_queue_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *JobTotals) GetJobs() uint64 {
@@ -1570,7 +1760,8 @@ var File_flotilla_internal_v1_queue_proto protoreflect.FileDescriptor
 
 const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"\n" +
-	" flotilla/internal/v1/queue.proto\x12\x14flotilla.internal.v1\x1a\x1fflotilla/internal/v1/push.proto\x1a\x17flotilla/v1/cause.proto\x1a\x15flotilla/v1/job.proto\x1a\x17flotilla/v1/queue.proto\"\xaf\a\n" +
+	" flotilla/internal/v1/queue.proto\x12\x14flotilla.internal.v1\x1a\x1fflotilla/internal/v1/push.proto\x1a\x17flotilla/v1/cause.proto\x1a\x15flotilla/v1/job.proto\x1a\x17flotilla/v1/queue.proto\x1a\x1fflotilla/v1/queue_control.proto\"\xbb\n" +
+	"\n" +
 	"\n" +
 	"QueueState\x126\n" +
 	"\bsettings\x18\x01 \x01(\v2\x1a.flotilla.v1.QueueSettingsR\bsettings\x12\x12\n" +
@@ -1606,7 +1797,21 @@ const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"\n" +
 	"handle_key\x18\x19 \x01(\fR\thandleKey\x12\x19\n" +
 	"\bhas_jobs\x18\x1a \x01(\bR\ahasJobs\x12\x1b\n" +
-	"\tjob_batch\x18\x1b \x01(\x04R\bjobBatch\"Q\n" +
+	"\tjob_batch\x18\x1b \x01(\x04R\bjobBatch\x12&\n" +
+	"\x0fpaused_since_ms\x18\x1c \x01(\x04R\rpausedSinceMs\x12\x1b\n" +
+	"\tpaused_ms\x18\x1d \x01(\x04R\bpausedMs\x12%\n" +
+	"\x0eoverrides_life\x18\x1e \x01(\x04R\roverridesLife\x12\x1c\n" +
+	"\toverrides\x18\x1f \x01(\x04R\toverrides\x12#\n" +
+	"\rpaused_groups\x18  \x01(\x04R\fpausedGroups\x12,\n" +
+	"\x12groups_were_paused\x18! \x01(\bR\x10groupsWerePaused\x12)\n" +
+	"\x10expiry_suspended\x18\" \x01(\bR\x0fexpirySuspended\x12\x18\n" +
+	"\aindexed\x18# \x01(\bR\aindexed\x12 \n" +
+	"\vbackfilling\x18$ \x01(\bR\vbackfilling\x12F\n" +
+	"\x0ewithheld_rings\x18% \x03(\v2\x1f.flotilla.internal.v1.QueueRingR\rwithheldRings\"\x98\x01\n" +
+	"\rQueueOverride\x12-\n" +
+	"\x05pause\x18\x01 \x01(\v2\x17.flotilla.v1.QueuePauseR\x05pause\x12&\n" +
+	"\x0fpaused_since_ms\x18\x02 \x01(\x04R\rpausedSinceMs\x120\n" +
+	"\x06limits\x18\x03 \x01(\v2\x18.flotilla.v1.GroupLimitsR\x06limits\"Q\n" +
 	"\tQueueRoom\x12\x12\n" +
 	"\x04left\x18\x01 \x01(\x04R\x04left\x12\x17\n" +
 	"\afull_ns\x18\x02 \x01(\x04R\x06fullNs\x12\x17\n" +
@@ -1615,7 +1820,7 @@ const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"\bpriority\x18\x01 \x01(\rR\bpriority\x12\x12\n" +
 	"\x04load\x18\x02 \x01(\rR\x04load\x12\x14\n" +
 	"\x05first\x18\x03 \x01(\tR\x05first\x12\x12\n" +
-	"\x04last\x18\x04 \x01(\tR\x04last\"\xb6\x04\n" +
+	"\x04last\x18\x04 \x01(\tR\x04last\"\x9d\x05\n" +
 	"\tQueueLane\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\x04R\x05first\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\x04R\x03end\x12\x1d\n" +
@@ -1640,7 +1845,11 @@ const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"\ttaken_out\x18\x11 \x01(\x04R\btakenOut\x12\x14\n" +
 	"\x05turns\x18\x12 \x03(\x04R\x05turns\x12%\n" +
 	"\fhead_sent_ms\x18\x13 \x01(\x04H\x00R\n" +
-	"headSentMs\x88\x01\x01B\x0f\n" +
+	"headSentMs\x88\x01\x01\x12\x1b\n" +
+	"\tpaused_ms\x18\x14 \x01(\x04R\bpausedMs\x12)\n" +
+	"\x10expiry_suspended\x18\x15 \x01(\bR\x0fexpirySuspended\x12\x1d\n" +
+	"\n" +
+	"size_class\x18\x16 \x01(\rR\tsizeClassB\x0f\n" +
 	"\r_head_sent_ms\"\x91\x04\n" +
 	"\fQueueMessage\x12.\n" +
 	"\amessage\x18\x01 \x01(\v2\x14.flotilla.v1.MessageR\amessage\x12\"\n" +
@@ -1665,7 +1874,7 @@ const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"\x05lease\x18\x02 \x01(\x03R\x05lease\x12\x17\n" +
 	"\awake_ms\x18\x03 \x01(\x04R\x06wakeMs\x12\x18\n" +
 	"\aretried\x18\x04 \x01(\bR\aretried\x12$\n" +
-	"\x0eattempt_end_ms\x18\x05 \x01(\x04R\fattemptEndMs\"\xae\x03\n" +
+	"\x0eattempt_end_ms\x18\x05 \x01(\x04R\fattemptEndMs\"\xca\x03\n" +
 	"\x0eQueueDelivered\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x1a\n" +
 	"\bpriority\x18\x02 \x01(\rR\bpriority\x12\x14\n" +
@@ -1686,7 +1895,8 @@ const file_flotilla_internal_v1_queue_proto_rawDesc = "" +
 	"\x03job\x18\x10 \x01(\x04R\x03job\x12\x1e\n" +
 	"\n" +
 	"prefetched\x18\x11 \x01(\bR\n" +
-	"prefetched\"\x92\x01\n" +
+	"prefetched\x12\x1a\n" +
+	"\bwithheld\x18\x12 \x01(\bR\bwithheld\"\x92\x01\n" +
 	"\n" +
 	"QueueDedup\x12\x1d\n" +
 	"\n" +
@@ -1750,49 +1960,55 @@ func file_flotilla_internal_v1_queue_proto_rawDescGZIP() []byte {
 	return file_flotilla_internal_v1_queue_proto_rawDescData
 }
 
-var file_flotilla_internal_v1_queue_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_flotilla_internal_v1_queue_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_flotilla_internal_v1_queue_proto_goTypes = []any{
 	(*QueueState)(nil),       // 0: flotilla.internal.v1.QueueState
-	(*QueueRoom)(nil),        // 1: flotilla.internal.v1.QueueRoom
-	(*QueueRing)(nil),        // 2: flotilla.internal.v1.QueueRing
-	(*QueueLane)(nil),        // 3: flotilla.internal.v1.QueueLane
-	(*QueueMessage)(nil),     // 4: flotilla.internal.v1.QueueMessage
-	(*QueueDelivery)(nil),    // 5: flotilla.internal.v1.QueueDelivery
-	(*QueueDelivered)(nil),   // 6: flotilla.internal.v1.QueueDelivered
-	(*QueueDedup)(nil),       // 7: flotilla.internal.v1.QueueDedup
-	(*JobRecord)(nil),        // 8: flotilla.internal.v1.JobRecord
-	(*JobBatch)(nil),         // 9: flotilla.internal.v1.JobBatch
-	(*JobTotals)(nil),        // 10: flotilla.internal.v1.JobTotals
-	(*v1.QueueSettings)(nil), // 11: flotilla.v1.QueueSettings
-	(*v1.QueueCounts)(nil),   // 12: flotilla.v1.QueueCounts
-	(*PushStatus)(nil),       // 13: flotilla.internal.v1.PushStatus
-	(*v1.Message)(nil),       // 14: flotilla.v1.Message
-	(v1.UniqueUntil)(0),      // 15: flotilla.v1.UniqueUntil
-	(*PushRetries)(nil),      // 16: flotilla.internal.v1.PushRetries
-	(v1.JobState)(0),         // 17: flotilla.v1.JobState
-	(*v1.JobFailure)(nil),    // 18: flotilla.v1.JobFailure
-	(v1.QueueCause)(0),       // 19: flotilla.v1.QueueCause
-	(*v1.JobSummary)(nil),    // 20: flotilla.v1.JobSummary
+	(*QueueOverride)(nil),    // 1: flotilla.internal.v1.QueueOverride
+	(*QueueRoom)(nil),        // 2: flotilla.internal.v1.QueueRoom
+	(*QueueRing)(nil),        // 3: flotilla.internal.v1.QueueRing
+	(*QueueLane)(nil),        // 4: flotilla.internal.v1.QueueLane
+	(*QueueMessage)(nil),     // 5: flotilla.internal.v1.QueueMessage
+	(*QueueDelivery)(nil),    // 6: flotilla.internal.v1.QueueDelivery
+	(*QueueDelivered)(nil),   // 7: flotilla.internal.v1.QueueDelivered
+	(*QueueDedup)(nil),       // 8: flotilla.internal.v1.QueueDedup
+	(*JobRecord)(nil),        // 9: flotilla.internal.v1.JobRecord
+	(*JobBatch)(nil),         // 10: flotilla.internal.v1.JobBatch
+	(*JobTotals)(nil),        // 11: flotilla.internal.v1.JobTotals
+	(*v1.QueueSettings)(nil), // 12: flotilla.v1.QueueSettings
+	(*v1.QueueCounts)(nil),   // 13: flotilla.v1.QueueCounts
+	(*PushStatus)(nil),       // 14: flotilla.internal.v1.PushStatus
+	(*v1.QueuePause)(nil),    // 15: flotilla.v1.QueuePause
+	(*v1.GroupLimits)(nil),   // 16: flotilla.v1.GroupLimits
+	(*v1.Message)(nil),       // 17: flotilla.v1.Message
+	(v1.UniqueUntil)(0),      // 18: flotilla.v1.UniqueUntil
+	(*PushRetries)(nil),      // 19: flotilla.internal.v1.PushRetries
+	(v1.JobState)(0),         // 20: flotilla.v1.JobState
+	(*v1.JobFailure)(nil),    // 21: flotilla.v1.JobFailure
+	(v1.QueueCause)(0),       // 22: flotilla.v1.QueueCause
+	(*v1.JobSummary)(nil),    // 23: flotilla.v1.JobSummary
 }
 var file_flotilla_internal_v1_queue_proto_depIdxs = []int32{
-	11, // 0: flotilla.internal.v1.QueueState.settings:type_name -> flotilla.v1.QueueSettings
-	2,  // 1: flotilla.internal.v1.QueueState.rings:type_name -> flotilla.internal.v1.QueueRing
-	12, // 2: flotilla.internal.v1.QueueState.counts:type_name -> flotilla.v1.QueueCounts
-	1,  // 3: flotilla.internal.v1.QueueState.room:type_name -> flotilla.internal.v1.QueueRoom
-	13, // 4: flotilla.internal.v1.QueueState.push:type_name -> flotilla.internal.v1.PushStatus
-	14, // 5: flotilla.internal.v1.QueueMessage.message:type_name -> flotilla.v1.Message
-	15, // 6: flotilla.internal.v1.QueueMessage.unique_until:type_name -> flotilla.v1.UniqueUntil
-	16, // 7: flotilla.internal.v1.QueueMessage.retries:type_name -> flotilla.internal.v1.PushRetries
-	6,  // 8: flotilla.internal.v1.QueueDelivery.messages:type_name -> flotilla.internal.v1.QueueDelivered
-	17, // 9: flotilla.internal.v1.JobRecord.state:type_name -> flotilla.v1.JobState
-	18, // 10: flotilla.internal.v1.JobRecord.failures:type_name -> flotilla.v1.JobFailure
-	19, // 11: flotilla.internal.v1.JobRecord.cause:type_name -> flotilla.v1.QueueCause
-	20, // 12: flotilla.internal.v1.JobRecord.summary:type_name -> flotilla.v1.JobSummary
-	13, // [13:13] is the sub-list for method output_type
-	13, // [13:13] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	12, // 0: flotilla.internal.v1.QueueState.settings:type_name -> flotilla.v1.QueueSettings
+	3,  // 1: flotilla.internal.v1.QueueState.rings:type_name -> flotilla.internal.v1.QueueRing
+	13, // 2: flotilla.internal.v1.QueueState.counts:type_name -> flotilla.v1.QueueCounts
+	2,  // 3: flotilla.internal.v1.QueueState.room:type_name -> flotilla.internal.v1.QueueRoom
+	14, // 4: flotilla.internal.v1.QueueState.push:type_name -> flotilla.internal.v1.PushStatus
+	3,  // 5: flotilla.internal.v1.QueueState.withheld_rings:type_name -> flotilla.internal.v1.QueueRing
+	15, // 6: flotilla.internal.v1.QueueOverride.pause:type_name -> flotilla.v1.QueuePause
+	16, // 7: flotilla.internal.v1.QueueOverride.limits:type_name -> flotilla.v1.GroupLimits
+	17, // 8: flotilla.internal.v1.QueueMessage.message:type_name -> flotilla.v1.Message
+	18, // 9: flotilla.internal.v1.QueueMessage.unique_until:type_name -> flotilla.v1.UniqueUntil
+	19, // 10: flotilla.internal.v1.QueueMessage.retries:type_name -> flotilla.internal.v1.PushRetries
+	7,  // 11: flotilla.internal.v1.QueueDelivery.messages:type_name -> flotilla.internal.v1.QueueDelivered
+	20, // 12: flotilla.internal.v1.JobRecord.state:type_name -> flotilla.v1.JobState
+	21, // 13: flotilla.internal.v1.JobRecord.failures:type_name -> flotilla.v1.JobFailure
+	22, // 14: flotilla.internal.v1.JobRecord.cause:type_name -> flotilla.v1.QueueCause
+	23, // 15: flotilla.internal.v1.JobRecord.summary:type_name -> flotilla.v1.JobSummary
+	16, // [16:16] is the sub-list for method output_type
+	16, // [16:16] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_internal_v1_queue_proto_init() }
@@ -1801,14 +2017,14 @@ func file_flotilla_internal_v1_queue_proto_init() {
 		return
 	}
 	file_flotilla_internal_v1_push_proto_init()
-	file_flotilla_internal_v1_queue_proto_msgTypes[3].OneofWrappers = []any{}
+	file_flotilla_internal_v1_queue_proto_msgTypes[4].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_internal_v1_queue_proto_rawDesc), len(file_flotilla_internal_v1_queue_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   11,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
