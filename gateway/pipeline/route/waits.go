@@ -163,8 +163,22 @@ func (w *Waits) finish(wait *openWait, response *internalv1.CallAnswer, err erro
 	case err != nil || response.GetWithheld():
 		w.emit(wait.id, nil, false, err)
 	default:
-		w.emit(wait.id, wait.op.Packed(response), false, nil)
+		packed, err := wait.presented(response)
+		w.emit(wait.id, packed, false, err)
 	}
+}
+
+// presented packs a result for the caller. It decodes the result only if the procedure redacts its responses.
+func (o *openWait) presented(encoded *internalv1.CallAnswer) (*anypb.Any, error) {
+	if o.op.Present == nil {
+		return o.op.Packed(encoded), nil
+	}
+	response, err := o.op.Answer(encoded)
+	if err != nil {
+		return nil, err
+	}
+	o.op.Present(response, o.allowed, o.namespace)
+	return anypb.New(response)
 }
 
 // account traces, bills and tracks a result.
