@@ -13,3 +13,12 @@ func changedFields[M proto.Message](before, after M) (names []string) {
 	}
 	return names
 }
+
+// allFields returns the names of all fields of a message of settings, for a request's update_fields.
+func allFields(settings proto.Message) (names []string) {
+	fields := settings.ProtoReflect().Descriptor().Fields()
+	for i := range fields.Len() {
+		names = append(names, string(fields.Get(i).Name()))
+	}
+	return names
+}

@@ -29,8 +29,8 @@ type ConsumeOptions struct {
 	// Grace is how long handlers can keep running after the context is done. It defaults to 30 s. During an
 	// outage, Consume then tries to report their results for up to Visibility plus 10 s.
 	Grace time.Duration
-	// OnError is called when a handler fails or a message cannot be settled. By default, errors of the handler are
-	// logged with log/slog.
+	// OnError is called when a handler fails, exceeds its time limit or keeps running after it, or when a message cannot
+	// be settled. By default, errors of the handler are logged with log/slog.
 	OnError func(*Message, error)
 }
 
@@ -90,7 +90,8 @@ func (e *PanicError) Error() string { return fmt.Sprintf("the handler panicked: 
 //
 // If the handler returns nil, the message is acknowledged, unless the handler has already settled it. If it
 // fails or panics, the message is retried with backoff and may be dead-lettered (see QueueSettings and
-// Permanent). Acks and nacks are retried for nine minutes, or for the visibility timeout if that is longer.
+// Permanent). Acks and nacks are retried for nine minutes, or for the visibility timeout if that is longer. To postpone
+// the message without using an attempt, return Snooze.
 //
 // The handler's context is canceled when the message is lost. While disconnected, a handler can run for the
 // queue's visibility timeout, although the message may be redelivered after 30 s. The context is also canceled when the
@@ -99,6 +100,9 @@ func (e *PanicError) Error() string { return fmt.Sprintf("the handler panicked: 
 // A handler that uses its context may have stopped early, so once the context is canceled, its message is returned to the queue
 // whatever it returns. That does not count as an attempt. If such a handler finishes its work anyway, it should call
 // Message.Ack with context.WithoutCancel. A handler that never uses its context is acknowledged as usual.
+//
+// At QueueSettings.AttemptTimeout, the server fails the attempt, and the context is canceled with the cause ErrAttemptTimedOut.
+// A handler that keeps running still counts toward the concurrency limit, and is reported with ErrHandlerStuck.
 //
 // While handlers finish faster than a round trip to the server, Consume prefetches up to 100 messages, unless the queue is FIFO
 // or has limits. A message that has not started within 100 ms is returned, which does not count as an attempt.
@@ -198,40 +202,59 @@ func (c *consumer) begin(ctx context.Context, m *Message) {
 		c.mu.Unlock()
 		c.learnVisibility()
 		watching := &handlerContext{Context: working}
+		returned := c.enforceTimeLimit(working, m, lose)
 		err := c.handle(watching, m)
+		returned()
 		// The handler may also have used the context of Consume.
 		interrupted := watching.interruption() != nil || ctx.Err() != nil && errors.Is(err, ctx.Err())
 		c.mu.Lock()
 		delete(c.held, m)
 		c.mu.Unlock()
-		if err != nil && c.opts.OnError != nil {
-			c.opts.OnError(m, err)
-		} else if err != nil && !interrupted && working.Err() == nil && !m.isStale() {
-			logHandlerFailure(working, m, err)
+		if (err != nil || interrupted) && !m.settled.Load() && errors.Is(context.Cause(working), ErrAttemptTimedOut) {
+			c.report(working, m, timeLimitError(m, err))
+			return // the server fails the attempt, and a nack could replace its reason or undo the attempt
+		}
+		if _, snoozed := snoozeOf(err); err != nil && !snoozed && (c.opts.OnError != nil || !interrupted && working.Err() == nil && !m.isStale()) {
+			c.report(working, m, err)
 		}
 		free()
-		if m.settled.Load() || (err != nil || interrupted) && m.isStale() {
-			return
+		if !m.settled.Load() && (err == nil && !interrupted || !m.isStale()) {
+			c.settle(ctx, context.WithoutCancel(working), m, c.outcome(working, m, err, interrupted))
 		}
-		_, permanent := errors.AsType[*permanentError](err)
-		if interrupted || err != nil && !permanent && errors.Is(context.Cause(working), errGraceOver) {
-			c.settle(ctx, context.WithoutCancel(working), m, m.Return)
-			return
-		}
-		m.flushProgress(working)
-		if err == nil {
-			c.settle(ctx, context.WithoutCancel(working), m, m.Ack)
-			return
-		}
-		nack := NackOptions{Reason: err.Error(), DeadLetter: permanent}
-		if !permanent {
-			nack.Delay = c.opts.Backoff(m.Deliveries)
-			if retry, ok := errors.AsType[*retryAfterError](err); ok {
-				nack.Delay = retry.delay
-			}
-		}
-		c.settle(ctx, context.WithoutCancel(working), m, func(ctx context.Context) error { return m.NackWith(ctx, &nack) })
 	})
+}
+
+// outcome returns the call that settles a message whose handler has returned err. Before an ack or nack, it sends unsent progress.
+func (c *consumer) outcome(working context.Context, m *Message, err error, interrupted bool) func(context.Context) error {
+	_, permanent := errors.AsType[*permanentError](err)
+	delay, snoozed := snoozeOf(err)
+	if !snoozed && (interrupted || err != nil && !permanent && errors.Is(context.Cause(working), errGraceOver)) {
+		return m.Return
+	}
+	m.flushProgress(working)
+	if err == nil {
+		return m.Ack
+	}
+	if snoozed {
+		return func(ctx context.Context) error { return m.Snooze(ctx, delay) }
+	}
+	nack := NackOptions{Reason: err.Error(), DeadLetter: permanent}
+	if !permanent {
+		nack.Delay = c.opts.Backoff(m.Deliveries)
+		if retry, ok := errors.AsType[*retryAfterError](err); ok {
+			nack.Delay = retry.delay
+		}
+	}
+	return func(ctx context.Context) error { return m.NackWith(ctx, &nack) }
+}
+
+// report passes a handler's failure to OnError, or logs it.
+func (c *consumer) report(ctx context.Context, m *Message, err error) {
+	if c.opts.OnError != nil {
+		c.opts.OnError(m, err)
+	} else {
+		logHandlerFailure(ctx, m, err)
+	}
 }
 
 // settleSlack allows for the server starting the visibility timeout later than the client.
@@ -434,6 +457,9 @@ func (c *consumer) extend(ctx context.Context, held []*Message, until time.Time)
 		case h == nil, m.settled.Load(): // already handled
 		case errs[i] == nil:
 			h.renewed = asked
+		case m.mayHaveTimedOut():
+			h.lose(ErrAttemptTimedOut)
+			delete(c.held, m)
 		case m.Tracked:
 			m.noteStale(errs[i])
 			h.lose(errJobLost)

@@ -71,6 +71,18 @@ type JobInfo struct {
 	Reason string
 	// ReplacedBy is the ID of the job that replaced this job, or 0.
 	ReplacedBy uint64
+	// Summary is nil unless the caller may read the queue's messages.
+	Summary *JobSummary
+}
+
+// JobSummary identifies what a job was sent with, even after its message has been deleted.
+type JobSummary struct {
+	// Kind is the kind of a typed job, and Group is the message group. Both may be empty.
+	Kind, Group string
+	// Arguments contains up to 256 bytes from the start of the message body.
+	Arguments []byte
+	// ArgumentsSize is the size of the whole body in bytes.
+	ArgumentsSize int
 }
 
 // JobFailure describes a failed attempt.
@@ -79,7 +91,7 @@ type JobFailure struct {
 	Attempt int
 	// StartedAt and FailedAt are the start and end of the attempt.
 	StartedAt, FailedAt time.Time
-	// Error is the first 512 bytes of the handler's error, or describes a timeout.
+	// Error is the handler's error, or describes a timeout. Above 512 bytes, its beginning and its end are kept.
 	Error string
 }
 
@@ -88,6 +100,9 @@ func jobInfo(j *flotillav1.Job) *JobInfo {
 		ID: j.GetId(), Queue: j.GetQueue(), CurrentQueue: j.GetCurrentQueue(), State: JobState(j.GetState()),
 		SentAt: timeOf(j.GetSentAt()), DueAt: timeOf(j.GetDueAt()), StartedAt: timeOf(j.GetStartedAt()), FinishedAt: timeOf(j.GetFinishedAt()),
 		Attempts: int(j.GetAttempts()), Progress: j.GetProgress(), Result: j.GetResult(), Reason: j.GetReason(), ReplacedBy: j.GetReplacedBy(),
+	}
+	if s := j.GetSummary(); s != nil {
+		info.Summary = &JobSummary{Kind: s.GetKind(), Group: s.GetGroup(), Arguments: s.GetArguments(), ArgumentsSize: int(s.GetArgumentsSize())}
 	}
 	for _, f := range j.GetFailures() {
 		info.Failures = append(info.Failures, JobFailure{

@@ -43,17 +43,19 @@ func NewPushHandler(handle func(context.Context, *Message) error, opts PushHandl
 }
 
 // RetryAfter wraps a handler's error so that the message is retried after delay instead of the usual backoff. It works
-// in push handlers and in Consume. The delay is at most 12 hours, and the attempt still counts. err may be nil.
+// in push handlers and in Consume. The delay is at most 12 hours, and the attempt still counts, unlike with Snooze. err may be nil.
 func RetryAfter(delay time.Duration, err error) error {
 	if err == nil {
 		err = errors.New("the handler requested a retry")
 	}
-	return &retryAfterError{err, min(max(delay, 0), 12*time.Hour)}
+	return &retryAfterError{error: err, delay: min(max(delay, 0), 12*time.Hour)}
 }
 
 type retryAfterError struct {
 	error
 	delay time.Duration
+	// snooze is true if the attempt should not count.
+	snooze bool
 }
 
 func (e *retryAfterError) Unwrap() error { return e.error }

@@ -287,6 +287,9 @@ func (q *Queue) messages(response *flotillav1.ReceiveMessagesResponse, asked tim
 	for i, m := range response.GetMessages() {
 		messages[i] = q.message(m, asked)
 		messages[i].attempt = newJobAttempt(m.GetTracked(), visibility)
+		if messages[i].AttemptTimeout > 0 {
+			messages[i].arrived = time.Now()
+		}
 	}
 	return messages
 }

@@ -29,7 +29,7 @@ type QueueSettings struct {
 	DedupWindow time.Duration
 	// FIFO delivers each group's messages in order, one at a time.
 	FIFO bool
-	// Stops pauses a FIFO group when a message runs out of delivery attempts.
+	// Stops stops a FIFO group when a message runs out of delivery attempts.
 	Stops bool
 	// InFlightMax limits concurrency across all workers, and GroupInFlightMax does so per group. 0 means
 	// unlimited.
@@ -40,6 +40,9 @@ type QueueSettings struct {
 	// JobRetention, if set, tracks new messages as jobs, and keeps a finished job for this long, from 1 min to 30 days.
 	// See Queue.Job.
 	JobRetention time.Duration
+	// AttemptTimeout is the time limit per attempt, from 1 s to 7 days. A longer attempt fails, and Consume cancels its handler.
+	// 0 means unlimited.
+	AttemptTimeout time.Duration
 }
 
 // limitOf maps an out-of-range limit to a value that the server rejects, instead of to unlimited.
@@ -74,6 +77,7 @@ func (s *QueueSettings) proto() *flotillav1.QueueSettings {
 		DedupWindow: optionalDuration(s.DedupWindow), Fifo: s.FIFO, Stops: s.Stops, JobRetention: optionalDuration(s.JobRetention),
 		InFlightMax: limitOf(s.InFlightMax), GroupInFlightMax: limitOf(s.GroupInFlightMax),
 		DeliveriesPerSecond: s.DeliveriesPerSecond, GroupDeliveriesPerSecond: s.GroupDeliveriesPerSecond,
+		AttemptTimeout: optionalDuration(s.AttemptTimeout),
 	}
 }
 
@@ -87,6 +91,10 @@ type QueueInfo struct {
 	Ready, InFlight, Delayed, Dead int
 	// Stopped is the number of stopped groups. See QueueSettings.Stops.
 	Stopped int
+	// Pause is nil unless the whole queue is paused.
+	Pause *QueuePause
+	// PausedGroups is the number of paused groups. See Queue.OverriddenGroups.
+	PausedGroups int
 	// AtLimit is true if a concurrency or rate limit is blocking deliveries.
 	AtLimit bool
 	// HasPushTarget is true if the queue has a push target. See PushTargets.
@@ -107,8 +115,9 @@ func queueInfo(q *flotillav1.Queue) *QueueInfo {
 			DedupWindow: s.GetDedupWindow().AsDuration(), FIFO: s.GetFifo(), Stops: s.GetStops(), JobRetention: s.GetJobRetention().AsDuration(),
 			InFlightMax: int(s.GetInFlightMax()), GroupInFlightMax: int(s.GetGroupInFlightMax()),
 			DeliveriesPerSecond: s.GetDeliveriesPerSecond(), GroupDeliveriesPerSecond: s.GetGroupDeliveriesPerSecond(),
+			AttemptTimeout: s.GetAttemptTimeout().AsDuration(),
 		},
-		AtLimit: q.GetAtLimit(), HasPushTarget: q.GetHasPushTarget(),
+		AtLimit: q.GetAtLimit(), HasPushTarget: q.GetHasPushTarget(), Pause: queuePause(q.GetPause()), PausedGroups: int(q.GetPausedGroups()),
 		Sent: counts.GetSent(), Delivered: counts.GetDelivered(), Acked: counts.GetAcked(), Returned: counts.GetReturned(),
 		DeadLettered: counts.GetDead(), Expired: counts.GetExpired(), Canceled: counts.GetCanceled(),
 	}
@@ -129,6 +138,7 @@ func (q *Queue) set(ctx context.Context, settings QueueSettings, current *flotil
 		return err
 	}
 	req := &flotillav1.SetQueueRequest{Namespace: q.namespace, RequestId: q.client.ids.next(), Queue: q.name, Settings: settings.proto()}
+	req.UpdateFields = allFields(req.GetSettings()) // or the server keeps the newer settings that are unset
 	if current != nil {
 		req.IfVersion = new(current.GetVersion())
 		req.GetSettings().ProtoReflect().SetUnknown(current.GetQueue().GetSettings().ProtoReflect().GetUnknown())
@@ -208,18 +218,31 @@ func (q *Queue) purge(ctx context.Context, remove bool) (int, error) {
 
 // Redrive moves this queue's dead letters to another queue, or to their source queues if to is empty.
 func (q *Queue) Redrive(ctx context.Context, to string) (moved int, err error) {
-	for {
-		req := &flotillav1.RedriveMessagesRequest{Namespace: q.namespace, RequestId: q.client.ids.next(), Queue: q.name, To: to}
+	return q.redrive(ctx, "", to)
+}
+
+// RedriveFrom is like Redrive, but moves only the dead letters that came from the queue source.
+func (q *Queue) RedriveFrom(ctx context.Context, source, to string) (moved int, err error) {
+	if source == "" {
+		return 0, invalid("source", "must not be empty: use Redrive to move all dead letters")
+	}
+	return q.redrive(ctx, source, to)
+}
+
+func (q *Queue) redrive(ctx context.Context, source, to string) (moved int, err error) {
+	for token := ""; ; {
+		req := &flotillav1.RedriveMessagesRequest{Namespace: q.namespace, RequestId: q.client.ids.next(), Queue: q.name, To: to, Source: source, PageToken: token}
 		response, err := callWithRetry(ctx, q.client, req, q.client.queues.RedriveMessages)
 		moved += int(response.GetMoved())
 		if err != nil || !response.GetMore() {
 			return moved, err
 		}
+		token = response.GetNextPageToken()
 	}
 }
 
 // Resume resumes a stopped group, and reports whether it was stopped. The blocking message is retried, or
-// dead-lettered if skip is true.
+// dead-lettered if skip is true. It does not end a pause: see UnpauseGroup.
 func (q *Queue) Resume(ctx context.Context, group string, skip bool) (bool, error) {
 	req := &flotillav1.ResumeGroupRequest{Namespace: q.namespace, RequestId: q.client.ids.next(), Queue: q.name, Group: group, Skip: skip}
 	response, err := callWithRetry(ctx, q.client, req, q.client.queues.ResumeGroup)

@@ -35,6 +35,8 @@ type Message struct {
 	ScheduleUnverified bool
 	// Tracked is true if the message is tracked as a job, so that it can have progress and a result.
 	Tracked bool
+	// AttemptTimeout is the time limit of this delivery, or 0. See QueueSettings.AttemptTimeout.
+	AttemptTimeout time.Duration
 	// Receipt identifies this delivery. It is empty for a peeked message.
 	Receipt string
 	// Push is set if the message was delivered to a push target. Ack, Nack and Extend then fail, but OpAck works.
@@ -45,6 +47,8 @@ type Message struct {
 	settled *atomic.Bool
 	// asked is when the receive was sent, which is before the visibility timeout started.
 	asked time.Time
+	// arrived is when the response arrived. It is set only with AttemptTimeout.
+	arrived time.Time
 	// attempt is nil for a message that is known to be untracked.
 	attempt *jobAttempt
 }
@@ -54,7 +58,7 @@ func (q *Queue) message(m *flotillav1.Message, asked time.Time) *Message {
 		ID: m.GetId(), Body: m.GetBody(), Attributes: m.GetAttributes(), Priority: int(m.GetPriority()), Group: m.GetGroup(),
 		Deliveries: int(m.GetDeliveries()), SentAt: m.GetSentAt().AsTime(), DeadFrom: m.GetDeadFrom(), Receipt: m.GetReceipt(),
 		Reason: m.GetReason(), DeadDeliveries: int(m.GetDeadDeliveries()), ScheduleUnverified: m.GetScheduleUnverified(),
-		Tracked: m.GetTracked(), queue: q, asked: asked, settled: new(atomic.Bool),
+		Tracked: m.GetTracked(), AttemptTimeout: m.GetAttemptTimeout().AsDuration(), queue: q, asked: asked, settled: new(atomic.Bool),
 	}
 }
 
@@ -146,7 +150,7 @@ func (m *Message) Return(ctx context.Context) error {
 type NackOptions struct {
 	// Delay is the time until redelivery.
 	Delay time.Duration
-	// Reason is a human-readable explanation, truncated to 1 KiB. See Message.Reason.
+	// Reason is a human-readable explanation. Above 1 KiB, its beginning and its end are kept. See Message.Reason.
 	Reason string
 	// DeadLetter immediately moves the message to QueueSettings.DeadLetterQueue, or to QUEUE/dead if that is not
 	// set.
@@ -157,6 +161,16 @@ type NackOptions struct {
 
 // reasonBytesMax is how much of a reason is sent.
 const reasonBytesMax = 1 << 10
+
+// shortReason removes the middle of a long reason. A panic names its cause first, and a wrapped error or a traceback names it last.
+func shortReason(reason string) string {
+	const ellipsis = "…"
+	if reason = strings.ToValidUTF8(reason, ""); len(reason) <= reasonBytesMax {
+		return reason
+	}
+	half := (reasonBytesMax - len(ellipsis)) / 2
+	return strings.ToValidUTF8(reason[:half], "") + ellipsis + strings.ToValidUTF8(reason[len(reason)-half:], "")
+}
 
 // NackWith is like Nack, with more options:
 //
@@ -170,10 +184,9 @@ func (m *Message) NackWith(ctx context.Context, opts *NackOptions) error {
 		return pushedMessageError()
 	}
 	opts = orZero(opts)
-	reason := strings.ToValidUTF8(opts.Reason[:min(len(opts.Reason), reasonBytesMax)], "")
 	req := &flotillav1.NackMessagesRequest{
 		Namespace: m.queue.namespace, RequestId: m.queue.client.ids.next(), Queue: m.queue.name, Receipts: []string{m.Receipt},
-		Untried: opts.Untried, Reason: reason, DeadLetter: opts.DeadLetter,
+		Untried: opts.Untried, Reason: shortReason(opts.Reason), DeadLetter: opts.DeadLetter,
 	}
 	if opts.Delay != 0 {
 		req.Delay = durationpb.New(opts.Delay)

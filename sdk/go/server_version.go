@@ -24,18 +24,46 @@ func (c *Client) checkServer(ctx context.Context, namespace string) error {
 		return nil
 	}
 	err := c.operate(ctx, namespace, &flotillav1.GetWithTTLRequest{Namespace: namespace}, nil)
-	inconclusive := []connect.Code{
-		connect.CodeUnavailable, connect.CodeDeadlineExceeded, connect.CodeCanceled, connect.CodeResourceExhausted, connect.CodeUnauthenticated,
-	}
-	if e, ok := errors.AsType[*Error](err); ok && (errors.Is(e, errServerTooOld) || slices.Contains(inconclusive, e.Code)) {
+	if errors.Is(err, errServerTooOld) || isInconclusive(err) {
 		return err
 	}
 	c.serverChecked.Store(true)
 	return nil
 }
 
-// checkServerFor calls checkServer if an older server would accept req and ignore a part of it.
+// isInconclusive reports whether the error of a check says nothing about the server's version.
+func isInconclusive(err error) bool {
+	e, ok := errors.AsType[*Error](err)
+	return ok && slices.Contains([]connect.Code{
+		connect.CodeUnavailable, connect.CodeDeadlineExceeded, connect.CodeCanceled, connect.CodeResourceExhausted, connect.CodeUnauthenticated,
+	}, e.Code)
+}
+
+// checkQueueControls returns ErrUnimplemented if the server would ignore a feature that was added together with ListGroups. Like
+// checkServer, it makes a call that a newer server rejects for another reason.
+func (c *Client) checkQueueControls(ctx context.Context, namespace, feature string) error {
+	_, err := readWithRetry(ctx, c, &flotillav1.ListGroupsRequest{Namespace: namespace}, c.queues.ListGroups)
+	if e, ok := errors.AsType[*Error](err); ok && e.Code == connect.CodeUnimplemented {
+		return &Error{Code: e.Code, Reason: flotillav1.Reason_REASON_UNIMPLEMENTED, Message: "the server does not support " + feature + ": upgrade the cluster"}
+	}
+	if isInconclusive(err) {
+		return err
+	}
+	return nil
+}
+
+// checkServerFor checks the server's version if an older server would accept req and ignore a part of it.
 func (c *Client) checkServerFor(ctx context.Context, req any) error {
+	switch req := req.(type) {
+	case *flotillav1.SetQueueRequest:
+		if req.GetSettings().GetAttemptTimeout() != nil {
+			return c.checkQueueControls(ctx, req.GetNamespace(), "a time limit per attempt")
+		}
+	case *flotillav1.RedriveMessagesRequest:
+		if req.GetSource() != "" && req.GetPageToken() == "" {
+			return c.checkQueueControls(ctx, req.GetNamespace(), "a redrive by source")
+		}
+	}
 	if !needsServerCheck(req) {
 		return nil
 	}

@@ -50,6 +50,17 @@ func TestCallsThatAnOldServerCannotServeNameTheRequiredVersion(t *testing.T) {
 	require.ErrorContains(t, errorOf(ns.Queue("q").Job(ctx, flotilla.JobID(1))), "needs a server of 0.5.0 or later", "an unknown service")
 }
 
+func TestTimeLimitAndRedriveSourceAreNotSentToAServerThatWouldIgnoreThem(t *testing.T) {
+	t.Parallel()
+	_, client := startInProcess(t, oldServer)
+	q := client.Namespace("default").Queue("q")
+	_, redriven := q.RedriveFrom(t.Context(), "a", "")
+	for feature, err := range map[string]error{"a time limit": q.Set(t.Context(), flotilla.QueueSettings{AttemptTimeout: time.Hour}), "a redrive by source": redriven} {
+		require.ErrorIs(t, err, flotilla.ErrUnimplemented)
+		require.ErrorContains(t, err, "does not support "+feature)
+	}
+}
+
 func TestReplacingMessageIsNotSentToAnOldServer(t *testing.T) {
 	t.Parallel()
 	s, client := startInProcess(t, oldServer)

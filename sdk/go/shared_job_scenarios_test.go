@@ -79,6 +79,9 @@ func (s jobScenario) call(ctx context.Context, verb, name, value string) (_ []st
 		s.received[string(m.Body)] = m
 		return []string{fmt.Sprintf("%s, %stracked", m.Body, ifSo(!m.Tracked, "un"))}, nil
 	}
+	if lines, err := s.control(ctx, verb, name, value); lines != nil || err != nil {
+		return lines, err
+	}
 	return done, s.work(ctx, verb, s.received[name], []byte(value))
 }
 
@@ -92,6 +95,11 @@ func (s jobScenario) work(ctx context.Context, verb string, m *flotilla.Message,
 		return m.SetResult(value)
 	case "bury":
 		return m.NackWith(ctx, &flotilla.NackOptions{DeadLetter: true, Reason: string(value)})
+	case "overflow":
+		return m.NackWith(ctx, &flotilla.NackOptions{DeadLetter: true, Reason: "first " + strings.Repeat("é", 2000) + " last"})
+	case "snooze":
+		delay, _ := time.ParseDuration(string(value) + "s")
+		return m.Snooze(ctx, delay)
 	case "ack":
 		return errors.Join(m.SetResult(value), m.Ack(ctx))
 	case "commit":

@@ -4,6 +4,7 @@ from typing import Any
 
 from flotilla import QueueSettings, txn
 
+from .control_scenario import control
 from .rig import PATIENCE
 from .tenant_scenario import done, listed
 
@@ -43,7 +44,10 @@ class JobCommands:
                 [message] = await done(queue.receive(wait=PATIENCE, visibility=3600))
                 self.kept[message.text] = message
                 return f"{message.text}, {'tracked' if message.tracked else 'untracked'}"
-        return await self.work_on_job(verb, self.kept[name], value)
+            case "allowed":
+                return f"{self.kept[name].attempt_timeout.total_seconds() / 3600:.0f} h"
+        result = await control(self.client, sent, verb, name, value)
+        return result or await self.work_on_job(verb, self.kept[name], value)
 
     async def work_on_job(self, verb: str, message: Any, value: str) -> None:
         match verb:
@@ -55,6 +59,10 @@ class JobCommands:
                 message.set_result(value)
             case "bury":
                 await done(message.nack(dead_letter=True, reason=value))
+            case "overflow":
+                await done(message.nack(dead_letter=True, reason=f"first {'é' * 2000} last"))
+            case "snooze":
+                await done(message.snooze(int(value)))
             case "ack":
                 message.set_result(value)
                 await done(message.ack())

@@ -2,7 +2,7 @@
 
 from unittest import mock
 
-from flotilla import FlotillaError, txn
+from flotilla import FlotillaError, QueueSettings, txn
 from flotilla._http import Http
 from flotilla._wire import error_of_call
 
@@ -21,6 +21,13 @@ class OldServers(Case):
             self.assertRaisesRegex(FlotillaError, REQUIREMENT, self.client.kv.put, "a", "", ttl=600)
             self.assertRaisesRegex(FlotillaError, REQUIREMENT, self.client.transaction, [txn.add("a", ttl=600)])
         self.assertEqual(sent.call_count, 2)
+
+    def test_settings_are_replaced_on_a_server_without_update_fields(self) -> None:
+        message = 'unmarshal message: proto: (line 1:9): unknown field "updateFields"'
+        rejection = error_of_call(400, {"code": "invalid_argument", "message": message})
+        with mock.patch.object(Http, "call", side_effect=[rejection, {}]) as sent:
+            self.client.queue("q").configure(QueueSettings(fifo=True))
+        self.assertEqual(["updateFields" in str(call) for call in sent.call_args_list], [True, False])
 
     def test_an_unknown_call_names_the_required_version(self):
         for body in None, {"code": "unimplemented", "message": "path not found"}:

@@ -10,6 +10,7 @@ import { HandlerPace, holdMs, prefetchVisibilityMinMs } from "./prefetch.js";
 import type { QueueInfo } from "./queue-info.js";
 import { classifyFailure, type RetryLoop } from "./retry-loop.js";
 import { after, handlerBackoffMs } from "./time.js";
+import { TimeLimit } from "./time-limit.js";
 
 export interface ConsumeOptions {
   /** Stops the consumer. It receives no more messages, and immediately nacks those that no handler has started. */
@@ -34,7 +35,11 @@ export interface ConsumeOptions {
    * unavailable, acknowledgements are retried for another ten seconds. Default: 30 s.
    */
   readonly graceMs?: number;
-  /** Called when a handler throws, or when a message cannot be acknowledged. By default, exceptions are logged with `console.error`. */
+  /**
+   * Called when a handler throws, exceeds its time limit (`ATTEMPT_TIMED_OUT`) or keeps running after it
+   * (`HANDLER_STUCK`), and when a message cannot be acknowledged. By default, errors of handlers are logged with
+   * `console.error`.
+   */
   readonly onError?: (error: unknown, message: Message) => void;
 }
 
@@ -99,6 +104,7 @@ interface Held {
   readonly lose: HandlerSignal;
   /** When the message was received or last extended. */
   renewedAt: number;
+  limit?: TimeLimit;
 }
 
 export async function consume(
@@ -360,6 +366,11 @@ class Consumer {
     const [ending, began] = [end.aborted, performance.now()];
     let failed: { readonly error: unknown } | undefined;
     let interrupted = ending;
+    let snoozeMs: number | undefined;
+    const reportFailure = (error: unknown) => report(this.#options.onError ?? logHandlerFailure, error, message);
+    if (message.attemptTimeoutMs !== undefined) {
+      held.limit = new TimeLimit(message, held.renewedAt, (reason) => lose.abort(reason), reportFailure);
+    }
     try {
       if (!ending) {
         await this.#handler(message, lose.signal);
@@ -368,18 +379,28 @@ class Consumer {
     } catch (error) {
       failed = { error };
       interrupted = lose.interrupted || (lose.aborted && !isPermanent(error)) || this.#isStop(error);
-      report(this.#options.onError ?? (interrupted || message.stale ? undefined : logHandlerFailure), error, message);
+      snoozeMs = delaysOf(error).snoozeMs;
+      if (snoozeMs === undefined && held.limit?.error === undefined) {
+        report(this.#options.onError ?? (interrupted || message.stale ? undefined : logHandlerFailure), error, message);
+      }
     } finally {
+      held.limit?.stop();
       this.#pace.finished(performance.now() - began);
       this.#handling--;
       this.#startPrefetched(end);
       this.#wake();
     }
+    const timedOut = held.limit?.error;
+    if (timedOut && !message.settled && (failed || interrupted)) {
+      const own = failed && failed.error !== timedOut;
+      reportFailure(own ? FlotillaError.of(timedOut.message, { reason: timedOut.reason, cause: failed?.error }) : timedOut);
+      return; // the server fails the attempt, and a nack could replace its reason or undo the attempt
+    }
     if (message.settled || ((failed || interrupted) && message.stale)) {
       return;
     }
     try {
-      if (interrupted) {
+      if (interrupted && snoozeMs === undefined) {
         await this.#settle((options) => message.nack({ ...options, untried: true })); // a reason would record a failed attempt
       } else {
         if (message.unsentProgress) {
@@ -400,8 +421,12 @@ class Consumer {
 
   /** Returns a function that nacks a message after its handler has failed. */
   #nackAfter(message: Message, error: unknown): (options: SettleOptions) => Promise<void> {
+    const { retryMs, snoozeMs } = delaysOf(error);
+    if (snoozeMs !== undefined) {
+      return (options) => message.snooze(snoozeMs, options);
+    }
     const reason = reasonOf(error);
-    const delayMs = delaysOf(error).retryMs ?? (this.#options.backoffMs ?? handlerBackoffMs)(message.deliveries);
+    const delayMs = retryMs ?? (this.#options.backoffMs ?? handlerBackoffMs)(message.deliveries);
     const nackOptions = isPermanent(error) ? { reason, deadLetter: true } : { reason, delayMs };
     return (options) => message.nack({ ...options, ...nackOptions });
   }
@@ -474,7 +499,9 @@ class Consumer {
   /** Extends the visibility timeout of held messages, and aborts the handlers of lost messages. */
   async #renew(): Promise<void> {
     const due = performance.now() + jobHeartbeatMs - this.#visibilityMs / 3;
-    const held = [...this.#held].filter(({ message, renewedAt }) => !message.settled && (message.tracked || renewedAt <= due));
+    const held = [...this.#held].filter(
+      ({ message, renewedAt, limit }) => !message.settled && !limit?.error && (message.tracked || renewedAt <= due),
+    );
     for (let i = 0; i < held.length; i += receivedMax) {
       const part = held.slice(i, i + receivedMax);
       const progress = part.map(({ message }) => message.unsentProgress);
@@ -500,6 +527,7 @@ class Consumer {
           // The message was settled in the meantime.
         } else if (error.reason === "RECEIPT_STALE" || performance.now() > one.renewedAt + keptMs) {
           one.message.stale ||= one.message.tracked && error.reason === "RECEIPT_STALE";
+          one.limit?.explainStale();
           one.lose.abort(error); // the message may be redelivered soon
         }
       });

@@ -10,6 +10,8 @@ import { type ErrorInfo, ErrorInfoSchema, type Error as ErrorMessage, Reason } f
  * - `CLOSED`: the client was closed.
  * - `JOB_DEAD`, `JOB_CANCELED`, `JOB_EXPIRED`: an awaited job finished without success. See `JobError`.
  * - `JOB_NOT_TRACKED`: the message was sent to a queue that does not track jobs.
+ * - `ATTEMPT_TIMED_OUT`: a consumer's handler exceeded the queue's time limit. See `QueueSettings.attemptTimeoutMs`.
+ * - `HANDLER_STUCK`: that handler keeps running.
  */
 export type FailureReason =
   | Exclude<keyof typeof Reason, "UNSPECIFIED">
@@ -19,7 +21,9 @@ export type FailureReason =
   | "JOB_DEAD"
   | "JOB_CANCELED"
   | "JOB_EXPIRED"
-  | "JOB_NOT_TRACKED";
+  | "JOB_NOT_TRACKED"
+  | "ATTEMPT_TIMED_OUT"
+  | "HANDLER_STUCK";
 
 const tag = Symbol.for("@flotilla/client/error");
 

@@ -29,7 +29,7 @@ export { type ConfigStore, type WatchConfigOptions, WatchedConfig } from "./conf
 export type { ClientOptions } from "./connect.js";
 export type { ConsumeOptions } from "./consume.js";
 export type { Credential, Token } from "./credential.js";
-export { deferAck, retryAfter } from "./delay.js";
+export { deferAck, retryAfter, snooze } from "./delay.js";
 export { Elections, type Leader, Leadership } from "./election.js";
 export { Entry, type EntryWithTtl } from "./entry.js";
 export * from "./errors.js";
@@ -38,7 +38,7 @@ export type { Limits, Usage } from "./gen/flotilla/v1/tenant_pb.js";
 export type { ClientState } from "./health.js";
 export type { HealthState, Instance, InstanceOptions } from "./instance.js";
 export type { IssuerInfo, IssuerOptions, IssuerRule } from "./issuer.js";
-export { JobError, type JobFailure, type JobInfo, type JobState } from "./job-info.js";
+export { JobError, type JobFailure, type JobInfo, type JobState, type JobSummary } from "./job-info.js";
 export type { JobRef, WaitJobOptions } from "./job-lookup.js";
 export { type Job, type JobKind, type JobKindWithResult, Jobs, jobKind, newJob, PushJobs } from "./jobs.js";
 export { json } from "./json.js";
@@ -97,6 +97,16 @@ export {
   type SendOutcome,
   type SendResult,
 } from "./queue.js";
+export type {
+  GroupLimits,
+  GroupList,
+  PauseOptions,
+  PauseResult,
+  QueueGroup,
+  QueuePause,
+  SetGroupLimitsOptions,
+  UnpauseOptions,
+} from "./queue-control.js";
 export type { QueueCounts, QueueInfo, QueueSettings } from "./queue-info.js";
 export type { UniqueOptions } from "./queue-unique.js";
 export type { QuotaReport, QuotaUsage } from "./quota.js";

@@ -38,6 +38,20 @@ export interface JobInfo {
   readonly reason: string;
   /** The ID of the job that replaced this job. */
   readonly replacedBy: bigint | undefined;
+  /** What the job was sent with. It is `undefined` unless the caller may read the queue's messages. */
+  readonly summary: JobSummary | undefined;
+}
+
+/** Identifies what a job was sent with, even after its message has been deleted. */
+export interface JobSummary {
+  /** The kind of a typed job, or an empty string. */
+  readonly kind: string;
+  /** The message group, or an empty string. */
+  readonly group: string;
+  /** Up to 256 bytes from the start of the message body. */
+  readonly arguments: Uint8Array;
+  /** The size of the whole body in bytes. */
+  readonly argumentsSize: number;
 }
 
 /** A failed attempt. */
@@ -48,7 +62,7 @@ export interface JobFailure {
   readonly startedAt: Date | undefined;
   /** When the attempt failed. */
   readonly failedAt: Date | undefined;
-  /** The first 512 bytes of the handler's error, or a description of a timeout. */
+  /** The handler's error, or a description of a timeout. Above 512 bytes, its beginning and its end are kept. */
   readonly error: string;
 }
 
@@ -88,6 +102,7 @@ export function jobInfo(job: Job | undefined): JobInfo {
   if (job === undefined || state === undefined) {
     throw FlotillaError.of("the server returned a job in an unknown state: upgrade the SDK", { reason: "UNIMPLEMENTED" });
   }
+  const { summary } = job;
   return {
     id: job.id,
     queue: job.queue,
@@ -108,5 +123,6 @@ export function jobInfo(job: Job | undefined): JobInfo {
     result: job.result,
     reason: job.reason,
     replacedBy: job.replacedBy || undefined,
+    summary: summary && { kind: summary.kind, group: summary.group, arguments: summary.arguments, argumentsSize: summary.argumentsSize },
   };
 }

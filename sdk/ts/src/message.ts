@@ -2,12 +2,12 @@ import type { MessageInitShape } from "@bufbuild/protobuf";
 import { timestampDate, timestampFromDate } from "@bufbuild/protobuf/wkt";
 import { type Data, decode, encode, encodeStatus, parse } from "./bytes.js";
 import type { CallOptions } from "./call.js";
-import { delaysOf } from "./delay.js";
+import { checkedSnooze, delaysOf } from "./delay.js";
 import { FlotillaError, invalid } from "./errors.js";
 import type { Message as MessageMessage, NewMessageSchema } from "./gen/flotilla/v1/queue_pb.js";
 import { permanent } from "./permanent.js";
 import { classifyFailure } from "./retry-loop.js";
-import { durationOf } from "./time.js";
+import { durationOf, msOf } from "./time.js";
 
 /** Options for one message. */
 export type MessageOptions = {
@@ -114,13 +114,25 @@ export interface NackOptions extends CallOptions {
   readonly delayMs?: number;
   /** Does not count this delivery, because no processing was attempted. */
   readonly untried?: boolean;
-  /** A human-readable reason, truncated to 1 KiB. See `Message.reason`. */
+  /** A human-readable reason. Above 1 KiB, its beginning and its end are kept. See `Message.reason`. */
   readonly reason?: string;
   /**
    * Moves the message to the dead-letter queue instead of retrying it. That is the queue's `deadLetterQueue`, or by
    * default the queue's name followed by `/dead`.
    */
   readonly deadLetter?: boolean;
+}
+
+const reasonBytesMax = 1024;
+
+/** @internal Removes the middle of a long reason. An error names its cause first, and a command's output names it last. */
+export function shortReason(reason: string): string {
+  const bytes = encodeStatus(reason);
+  if (bytes.length <= reasonBytesMax) {
+    return decode(bytes);
+  }
+  const half = reasonBytesMax / 2 - 2; // leaves space for the ellipsis
+  return `${decode(bytes.subarray(0, half)).replace(/\uFFFD$/, "")}…${decode(bytes.subarray(-half)).replace(/^\uFFFD+/, "")}`;
 }
 
 /** One delivery of a message, which must be acknowledged or nacked. */
@@ -148,6 +160,8 @@ export interface JobDelivery extends Delivery {
    * That error is `permanent`, because a retry would repeat the work.
    */
   setResult(result: Data): void;
+  /** Returns the message for redelivery after a delay of at most 12 hours, without using an attempt. */
+  snooze(delayMs: number, options?: CallOptions): Promise<void>;
   /**
    * Stores up to 1 KiB as the job's progress, and restarts the visibility timeout. It fails with `RECEIPT_STALE` if
    * the job was canceled. For a delivery from `Queue.received`, call `extend` first to set the timeout. An outage or a
@@ -220,6 +234,8 @@ export function deliveryOf(
     namespace: queue.namespace,
     ack: (options = {}) => queue.ack(receipt, options, delivery.result),
     nack: (options = {}) => queue.nack(receipt, options),
+    // A reason would record a failed attempt.
+    snooze: async (delayMs, options = {}) => queue.nack(receipt, { ...options, delayMs: checkedSnooze(delayMs), untried: true }),
     extend: (visibilityMs, options = {}) => {
       visibility = { visibilityMs };
       return extend(visibilityMs, options);
@@ -274,6 +290,10 @@ export class Message extends StoredMessage implements JobDelivery {
   readonly queue: string;
   /** The name of the queue's namespace. */
   readonly namespace: string;
+  /** The time limit of this delivery, if it has one. See `QueueSettings.attemptTimeoutMs`. */
+  readonly attemptTimeoutMs: number | undefined;
+  /** @internal When the response arrived. It is set only with `attemptTimeoutMs`. */
+  readonly arrivedAt: number;
   /** Set if the message was delivered to a push target. `ack`, `nack` and `extend` then fail, but transactions work. */
   declare readonly push?: PushInfo;
   /** @internal Whether this process has acknowledged or nacked the message, directly or in a transaction. */
@@ -292,6 +312,8 @@ export class Message extends StoredMessage implements JobDelivery {
     this.receipt = message.receipt;
     this.queue = queue.name;
     this.namespace = queue.namespace;
+    this.attemptTimeoutMs = msOf(message.attemptTimeout) || undefined;
+    this.arrivedAt = this.attemptTimeoutMs ? performance.now() : 0;
     this.#delivery = deliveryOf(queue, message.receipt, message.tracked, received, (progress) => this.#defer(progress));
   }
 
@@ -304,6 +326,12 @@ export class Message extends StoredMessage implements JobDelivery {
   /** Returns the message to the queue for redelivery, optionally after a delay. */
   async nack(options: NackOptions = {}): Promise<void> {
     await this.#delivery.nack(options);
+    this.settled = true;
+  }
+
+  /** Returns the message for redelivery after a delay of at most 12 hours, without using an attempt. */
+  async snooze(delayMs: number, options: CallOptions = {}): Promise<void> {
+    await this.#delivery.snooze(delayMs, options);
     this.settled = true;
   }
 

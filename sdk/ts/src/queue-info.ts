@@ -9,6 +9,7 @@ import {
   type QueueSettings as QueueSettingsMessage,
   type QueueSettingsSchema,
 } from "./gen/flotilla/v1/queue_pb.js";
+import { type QueuePause, queuePause } from "./queue-control.js";
 import { durationOf, msOf } from "./time.js";
 
 export interface QueueSettings {
@@ -43,6 +44,11 @@ export interface QueueSettings {
   readonly groupDeliveriesPerSecond?: number;
   /** Tracks new messages as jobs, and keeps a finished job for this long, from 1 minute to 30 days. See `Queue.job`. */
   readonly jobRetentionMs?: number;
+  /**
+   * The time limit per attempt, from 1 second to 7 days. A longer attempt fails, and `Queue.consume` aborts its
+   * handler's signal. Default: no limit.
+   */
+  readonly attemptTimeoutMs?: number;
 }
 
 /** The cumulative message counts of a queue. */
@@ -77,6 +83,10 @@ export interface QueueInfo {
   readonly dead: bigint;
   /** The number of stopped groups. See `Queue.resume`. */
   readonly stopped: bigint;
+  /** Set if the whole queue is paused. See `Queue.pause`. */
+  readonly pause: QueuePause | undefined;
+  /** The number of paused groups. See `Queue.overriddenGroups`. */
+  readonly pausedGroups: bigint;
   /** Whether a concurrency or rate limit currently prevents deliveries. */
   readonly atLimit: boolean;
   /** Whether the queue has a push target. See `PushTargets`. */
@@ -92,7 +102,7 @@ export interface QueueInfo {
 /** Converts settings to their protobuf form. */
 export function queueSettings(settings: QueueSettings): MessageInitShape<typeof QueueSettingsSchema> {
   checkLimits(settings);
-  const { visibilityMs, retentionMs, delayMs, dedupWindowMs, jobRetentionMs, ...rest } = settings;
+  const { visibilityMs, retentionMs, delayMs, dedupWindowMs, jobRetentionMs, attemptTimeoutMs, ...rest } = settings;
   return {
     ...rest,
     ...(visibilityMs !== undefined && { visibility: durationOf(visibilityMs) }),
@@ -100,11 +110,12 @@ export function queueSettings(settings: QueueSettings): MessageInitShape<typeof 
     ...(delayMs !== undefined && { delay: durationOf(delayMs) }),
     ...(dedupWindowMs !== undefined && { dedupWindow: durationOf(dedupWindowMs) }),
     ...(jobRetentionMs !== undefined && { jobRetention: durationOf(jobRetentionMs) }),
+    ...(attemptTimeoutMs !== undefined && attemptTimeoutMs !== 0 && { attemptTimeout: durationOf(attemptTimeoutMs) }),
   };
 }
 
-/** Rejects limits that are negative or cannot be encoded. The server validates the rest. */
-function checkLimits(settings: QueueSettings): void {
+/** @internal Rejects limits that are negative or cannot be encoded. The server validates the rest. */
+export function checkLimits(settings: QueueSettings): void {
   const check = (name: keyof QueueSettings, fits: (value: number) => boolean, range: string) => {
     const value = Number(settings[name] ?? 0);
     if (!(value >= 0 && fits(value))) {
@@ -137,6 +148,7 @@ function settingsOf(found: QueueSettingsMessage | undefined): QueueSettings {
     ...(messagesMax && { messagesMax }),
     ...(dedupWindow && { dedupWindowMs: msOf(dedupWindow) }),
     ...(found.jobRetention && { jobRetentionMs: msOf(found.jobRetention) }),
+    ...(found.attemptTimeout && { attemptTimeoutMs: msOf(found.attemptTimeout) }),
     ...(fifo && { fifo }),
     ...(stops && { stops }),
     ...(inFlightMax && { inFlightMax }),
@@ -155,6 +167,8 @@ export function queueInfo(name: string, queue: QueueMessage | undefined): QueueI
     delayed,
     dead,
     stopped,
+    pause: queue?.pause && queuePause(queue.pause),
+    pausedGroups: queue?.pausedGroups ?? 0n,
     atLimit,
     hasPushTarget: queue?.hasPushTarget ?? false,
     oldestAt: oldestAt && timestampDate(oldestAt),

@@ -1,13 +1,15 @@
-import { create } from "@bufbuild/protobuf";
+import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { anyPack, type Timestamp, timestampDate, timestampFromDate } from "@bufbuild/protobuf/wkt";
-import { type Data, decode, encodeStatus, parse } from "./bytes.js";
+import { type Data, parse } from "./bytes.js";
 import type { CallOptions } from "./call.js";
 import type { Connection } from "./connection.js";
 import { type ConsumeOptions, consume, type Receive, type Received } from "./consume.js";
-import { FlotillaError, fromMessage } from "./errors.js";
+import { FlotillaError, fromMessage, invalid } from "./errors.js";
 import type { Error as ErrorMessage } from "./gen/flotilla/v1/error_pb.js";
+import type { ListGroupsRequestSchema, ListGroupsResponse } from "./gen/flotilla/v1/queue_control_pb.js";
 import {
   QueueService,
+  type QueueSettings as QueueSettingsMessage,
   QueueSettingsSchema,
   type ReceiveMessagesResponse,
   type SendResult as SendResultMessage,
@@ -28,12 +30,26 @@ import {
   type NewMessage,
   newMessage,
   StoredMessage,
+  shortReason,
   sizeOfAck,
 } from "./message.js";
-import { type QueueInfo, type QueueSettings, queueInfo, queueSettings } from "./queue-info.js";
+import {
+  type GroupLimits,
+  type GroupList,
+  groupLimits,
+  type PauseOptions,
+  type PauseResult,
+  type QueueGroup,
+  queueGroup,
+  queuePause,
+  type SetGroupLimitsOptions,
+  type UnpauseOptions,
+} from "./queue-control.js";
+import { checkLimits, type QueueInfo, type QueueSettings, queueInfo, queueSettings } from "./queue-info.js";
 import { type UniqueOptions, unique } from "./queue-unique.js";
 import type { RetryLoop } from "./retry-loop.js";
 import { validated } from "./schema.js";
+import { checkQueueControls } from "./server-version.js";
 import { durationOf } from "./time.js";
 import { unpack, waitFor } from "./wait-for.js";
 
@@ -101,8 +117,6 @@ export interface ReceiveOptions extends CallOptions {
   readonly lease?: bigint;
 }
 
-/** Longer nack reasons are truncated. */
-const reasonBytesMax = 1024;
 /** The duration of one long poll. */
 const awaitMs = 15_000;
 /** How often `update` reads the settings before it gives up. */
@@ -409,7 +423,11 @@ export class Queue {
   /**
    * Calls a handler for each message until the signal aborts, and then waits for running handlers. A message is
    * acknowledged when its handler returns. If the handler throws, the message is retried after a delay. An error
-   * marked with `permanent` sends it to the dead-letter queue instead.
+   * marked with `permanent` sends it to the dead-letter queue instead, and `snooze` postpones it without using an
+   * attempt.
+   *
+   * At the queue's `attemptTimeoutMs`, the server fails the attempt, and the handler's signal aborts with
+   * `ATTEMPT_TIMED_OUT`. A handler that keeps running still counts toward `concurrency`.
    *
    * ```ts
    * await client.queue("mails").consume(async (message) => mail(message.text()), { concurrency: 5, signal });
@@ -421,7 +439,15 @@ export class Queue {
 
   /** Replaces all settings of the queue. Omitted settings are reset to their defaults. To keep them, use `update`. */
   async set(settings: QueueSettings, options: CallOptions = {}): Promise<void> {
-    const request = { ...this.#change(undefined), settings: queueSettings(settings) };
+    await this.#set(create(QueueSettingsSchema, queueSettings(settings)), options);
+  }
+
+  async #set(settings: QueueSettingsMessage, options: CallOptions, ifVersion?: bigint): Promise<void> {
+    if (settings.attemptTimeout !== undefined) {
+      await this.#requireControls("a time limit per attempt", options);
+    }
+    const updateFields = QueueSettingsSchema.fields.map(({ name }) => name); // or the server keeps the newer settings that are unset
+    const request = { ...this.#change(undefined), settings, updateFields, ...(ifVersion !== undefined && { ifVersion }) };
     await this.#connection.unary(QueueService.method.setQueue, request, options);
   }
 
@@ -440,9 +466,8 @@ export class Queue {
       const settings = await change(queueInfo(this.name, current.queue).settings);
       const updated = create(QueueSettingsSchema, queueSettings(settings));
       updated.$unknown = current.queue?.settings?.$unknown ?? []; // settings that only a newer server knows
-      const request = { ...this.#change(undefined), settings: updated, ifVersion: current.version };
       try {
-        await this.#connection.unary(QueueService.method.setQueue, request, options);
+        await this.#set(updated, options, current.version);
         return;
       } catch (error) {
         const reason = error instanceof FlotillaError && error.reason;
@@ -467,19 +492,101 @@ export class Queue {
     options: CallOptions & {
       /** The destination queue. Default: the message's source queue. */
       readonly to?: string;
+      /** Moves only the dead letters that came from this queue. Default: all. */
+      readonly source?: string;
     } = {},
   ): Promise<number> {
-    for (let moved = 0; ;) {
-      const request = { ...this.#change(undefined), to: options.to ?? "" };
+    const { to = "", source } = options;
+    if (source === "") {
+      throw invalid("must not be empty: omit it to move all dead letters", "source");
+    }
+    if (source !== undefined) {
+      await this.#requireControls("a redrive by source", options);
+    }
+    for (let moved = 0, pageToken = ""; ;) {
+      const request = { ...this.#change(undefined), to, source: source ?? "", pageToken };
       const response = await this.#connection.unary(QueueService.method.redriveMessages, request, options);
       moved += response.moved;
       if (!response.more) {
         return moved;
       }
+      pageToken = response.nextPageToken;
     }
   }
 
-  /** Resumes a stopped group by redelivering the message that stopped it. Returns whether the group was stopped. */
+  /**
+   * Stops the deliveries of the queue, or of one group, to all consumers. Sends continue, running handlers finish, and
+   * paused messages do not expire. A message that was already delivered or prefetched can still start.
+   */
+  async pause({ group, reason = "", ...options }: PauseOptions = {}): Promise<PauseResult> {
+    const request = { ...this.#change(undefined), reason, ...(group !== undefined && { group }) };
+    const { pause, alreadyPaused } = await this.#connection.unary(QueueService.method.pauseQueue, request, options);
+    return { ...queuePause(pause), alreadyPaused };
+  }
+
+  /**
+   * Ends the pause of the queue, or of one group, and returns whether it was paused. Paused groups stay paused when
+   * the queue's pause ends, and a stopped FIFO group stays stopped.
+   */
+  async unpause({ group, ifPause = 0n, ...options }: UnpauseOptions = {}): Promise<boolean> {
+    const request = { ...this.#change(undefined), ifPause, ...(group !== undefined && { group }) };
+    return (await this.#connection.unary(QueueService.method.unpauseQueue, request, options)).wasPaused;
+  }
+
+  /** Returns the groups with the largest backlogs. */
+  async groups(
+    options: CallOptions & {
+      /** The maximum number of groups, up to 100. Default: 20. */
+      readonly max?: number;
+    } = {},
+  ): Promise<GroupList> {
+    const { groups, more, approximate } = await this.#listGroups({ limit: options.max ?? 0 }, options);
+    return { groups: groups.map((group) => queueGroup(group.name, group)), more, approximate };
+  }
+
+  /** Returns one group, even if it has no messages. */
+  async group(name: string, options: CallOptions = {}): Promise<QueueGroup> {
+    return queueGroup(name, (await this.#listGroups({ group: name }, options)).groups[0]);
+  }
+
+  /** Lists the groups that are paused or override a limit, sorted by name. */
+  async *overriddenGroups(options: CallOptions = {}): AsyncGenerator<QueueGroup, void, undefined> {
+    for (let position = {}, more = true; more;) {
+      const page = await this.#listGroups({ overridden: true, limit: 100, ...position }, options);
+      for (const group of page.groups) {
+        yield queueGroup(group.name, group);
+        position = { after: group.name };
+      }
+      more = page.more;
+    }
+  }
+
+  /**
+   * Overrides the limits of one group, and returns its overrides after the change. An omitted limit does not change,
+   * and 0 removes the override.
+   *
+   * ```ts
+   * await client.queue("mails").setGroupLimits("acme", { inFlightMax: 2 });
+   * ```
+   */
+  async setGroupLimits(group: string, limits: GroupLimits, { ifLimits, ...options }: SetGroupLimitsOptions = {}): Promise<GroupLimits> {
+    checkLimits(limits);
+    const request = { ...limits, ...this.#change(undefined), group, ...(ifLimits && { ifLimits }) };
+    return groupLimits((await this.#connection.unary(QueueService.method.setGroupLimits, request, options)).limits);
+  }
+
+  #listGroups(query: MessageInitShape<typeof ListGroupsRequestSchema>, options: CallOptions): Promise<ListGroupsResponse> {
+    return this.#connection.unary(QueueService.method.listGroups, { namespace: this.namespace, queue: this.name, ...query }, options);
+  }
+
+  #requireControls(feature: string, options: CallOptions): Promise<void> {
+    return checkQueueControls(feature, this.#listGroups({ queue: "" }, options));
+  }
+
+  /**
+   * Resumes a stopped group by redelivering the message that stopped it. Returns whether the group was stopped. It does
+   * not end a pause: see `unpause`.
+   */
   async resume(
     group: string,
     options: CallOptions & {
@@ -543,7 +650,7 @@ export class Queue {
       receipts: [receipt],
       delay: durationOf(options.delayMs ?? 0),
       untried: options.untried ?? false,
-      reason: decode(encodeStatus(options.reason ?? "").subarray(0, reasonBytesMax)).replace(/\uFFFD$/, ""),
+      reason: shortReason(options.reason ?? ""),
       deadLetter: options.deadLetter ?? false,
     };
     throwIfError((await this.#connection.call(QueueService.method.nackMessages, request, options)).results[0]?.error);

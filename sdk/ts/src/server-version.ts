@@ -1,4 +1,5 @@
 import type { Message } from "@bufbuild/protobuf";
+import { Code } from "@connectrpc/connect";
 import type { CallOptions } from "./call.js";
 import { FlotillaError, QuotaError, serverTooOld, UnavailableError } from "./errors.js";
 import type { PublishConfigRequest } from "./gen/flotilla/v1/config_pb.js";
@@ -38,6 +39,30 @@ export function needsServerCheck(request: Message | undefined): boolean {
   }
 }
 
+/** Reports whether a probe's error shows that the server is too old, or says nothing about its version. */
+function failsCheck(error: unknown): boolean {
+  const inconclusive = !(error instanceof FlotillaError) || error instanceof UnavailableError || error instanceof QuotaError;
+  return inconclusive || ["UNIMPLEMENTED", "UNAUTHENTICATED", "CLOSED"].includes(error.reason);
+}
+
+/**
+ * @internal Throws `UNIMPLEMENTED` if the server would ignore a feature that was added together with ListGroups.
+ * `probe` is such a call without a queue, which a newer server rejects for another reason.
+ */
+export async function checkQueueControls(feature: string, probe: Promise<unknown>): Promise<void> {
+  try {
+    await probe;
+  } catch (error) {
+    if (error instanceof FlotillaError && (error.reason === "UNIMPLEMENTED" || Object(error.cause).code === Code.Unimplemented)) {
+      const advice = error.reason === "UNIMPLEMENTED" ? error.message : "upgrade the cluster";
+      throw FlotillaError.of(`the server does not support ${feature}: ${advice}`, { reason: "UNIMPLEMENTED", cause: error });
+    }
+    if (failsCheck(error)) {
+      throw error;
+    }
+  }
+}
+
 /** @internal Checks that the server is 0.5.0 or later. After one success, it does not check again. */
 export class ServerCheck {
   passed = false;
@@ -56,8 +81,7 @@ export class ServerCheck {
     try {
       await this.#probe(namespace, options);
     } catch (error) {
-      const inconclusive = !(error instanceof FlotillaError) || error instanceof UnavailableError || error instanceof QuotaError;
-      if (inconclusive || ["UNIMPLEMENTED", "UNAUTHENTICATED", "CLOSED"].includes(error.reason)) {
+      if (failsCheck(error)) {
         throw error;
       }
     }

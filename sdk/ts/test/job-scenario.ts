@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { FlotillaError, type JobState, type Message, type Namespace, type SendResult } from "@flotilla/client";
+import { control } from "./control-scenario.js";
 import { all } from "./refused.js";
 import { patienceMs } from "./timing.js";
 
@@ -60,8 +61,10 @@ export class JobScenario {
         this.#received.set(message.text(), message);
         return `${message.text()}, ${message.tracked ? "tracked" : "untracked"}`;
       }
+      case "allowed":
+        return `${Math.round((this.#received.get(name)?.attemptTimeoutMs ?? 0) / hourMs)} h`;
       default:
-        return this.#work(verb, this.#received.get(name) as Message, value);
+        return (await control(this.#ns, this.#sent, verb, name, value)) ?? this.#work(verb, this.#received.get(name) as Message, value);
     }
   }
 
@@ -75,6 +78,10 @@ export class JobScenario {
         return message.setResult(value);
       case "bury":
         return message.nack({ deadLetter: true, reason: value });
+      case "overflow":
+        return message.nack({ deadLetter: true, reason: `first ${"é".repeat(2000)} last` });
+      case "snooze":
+        return message.snooze(Number(value) * 1000);
       case "ack":
         message.setResult(value);
         return message.ack();

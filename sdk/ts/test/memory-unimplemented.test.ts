@@ -45,3 +45,14 @@ it("rejects a queue setting that the in-memory server does not know, and suggest
   await assert.rejects(queues.setQueue({ queue: "mails", settings: newer }), unimplemented(`queue setting ${no}`));
   assert.deepEqual((await queues.getQueue({ queue: "mails" })).queue?.settings, known);
 });
+
+it("suggests DevNode for pauses, groups, time limits and a redrive by source", async () => {
+  using memory = createMemoryClient();
+  const [queue, expected] = [memory.queue("mails"), { reason: "UNIMPLEMENTED", message: /start a DevNode/ }];
+  await assert.rejects(queue.pause(), expected);
+  await assert.rejects(queue.unpause(), expected);
+  await assert.rejects(queue.groups(), expected);
+  await assert.rejects(queue.setGroupLimits("a", { inFlightMax: 1 }), expected);
+  await assert.rejects(queue.set({ attemptTimeoutMs: 1000 }), expected);
+  await assert.rejects(queue.redrive({ source: "other" }), expected);
+});

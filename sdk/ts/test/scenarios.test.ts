@@ -34,7 +34,13 @@ describe("the scenarios of all SDKs", () => {
     });
     it(`${file} in memory`, () => follow(file, new Typist(createMemoryClient())));
   }
-  it("jobs/jobs.txt", () => follow("jobs/jobs.txt", new JobScenario(client)));
+  for (const file of readdirSync(join(dir, "jobs"))) {
+    it(`jobs/${file}`, async () => {
+      const name = `jobs-${file.replace(".txt", "")}`;
+      await client.tenant.createNamespaces([name]);
+      await follow(join("jobs", file), new JobScenario(client.namespace(name)));
+    });
+  }
   for (const file of readdirSync(join(dir, "tenant"))) {
     it(`tenant/${file}`, async (t) => {
       const own = (await newTenant()).client();

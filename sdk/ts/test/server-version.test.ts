@@ -4,6 +4,7 @@ import { Code, ConnectError, createRouterTransport } from "@connectrpc/connect";
 import { createClient } from "@flotilla/client";
 import { Reason } from "../dist/gen/flotilla/v1/error_pb.js";
 import { KVService, type Operation } from "../dist/gen/flotilla/v1/kv_pb.js";
+import { QueueService } from "../dist/gen/flotilla/v1/queue_pb.js";
 
 const tooOld = { reason: "UNIMPLEMENTED", message: /needs a server of 0\.5\.0 or later/, outcomeUnknown: false };
 
@@ -58,4 +59,12 @@ it("checks a supported server once, and keeps its errors", async (t) => {
     await assert.rejects(client.kv.put("", "", { ttlMs: 1000 }), { reason: "INVALID_FIELD" });
   }
   assert.equal(received.length, 4);
+});
+
+it("does not send a time limit or a redrive's source to a server that would ignore them", async (t) => {
+  const transport = createRouterTransport(({ service }) => service(QueueService, { setQueue: () => ({}), redriveMessages: () => ({}) }));
+  const client = createClient({ transport, serverless: true });
+  t.after(() => client.close());
+  await assert.rejects(client.queue("q").set({ attemptTimeoutMs: 1000 }), { reason: "UNIMPLEMENTED", message: /time limit/ });
+  await assert.rejects(client.queue("q").redrive({ source: "a" }), { reason: "UNIMPLEMENTED", message: /redrive by source/ });
 });

@@ -52,7 +52,7 @@ from ._client import AsyncClient
 from ._config import AsyncConfigs, AsyncLiveConfig, ConfigInfo, Document, Rollout
 from ._config_status import ConfigRejection, ConfigStatus
 from ._consumer import AsyncConsumer
-from ._delay import DeferAck, RetryAfter
+from ._delay import DeferAck, RetryAfter, Snooze
 from ._entry import Entry, EntryWithTTL
 from ._errors import (
     AccessError,
@@ -69,7 +69,7 @@ from ._errors import (
     UnavailableError,
 )
 from ._handles import AsyncHeld, AsyncRunning, AsyncStream, Opening
-from ._job_info import JobError, JobFailure, JobInfo, JobState
+from ._job_info import JobError, JobFailure, JobInfo, JobState, JobSummary
 from ._jobs import Job, JobKind, JobKindWithResult, Jobs
 from ._kv import AsyncKV, Snapshot, Sum
 from ._lease import AsyncLease, AsyncLeases, LeaseInfo
@@ -80,6 +80,7 @@ from ._push_handler import PushHandler, PushResponse
 from ._push_targets import AsyncPushTargets, PushAttempt, PushTargetInfo
 from ._push_verify import PushedMessage, PushVerifier
 from ._queue import AsyncQueue, QueueInfo, QueueSettings
+from ._queue_control import GroupLimits, GroupList, PauseResult, QueueGroup, QueuePause
 from ._rate_limit import RateLimitResult
 from ._rate_limiter import AsyncRateLimiter
 from ._registry import AsyncRegistration, AsyncRegistry, Health, Instance, ServiceInfo
@@ -147,6 +148,8 @@ __all__ = [
     "EntryWithTTL",
     "Fence",
     "FlotillaError",
+    "GroupLimits",
+    "GroupList",
     "Health",
     "Held",
     "Holder",
@@ -160,6 +163,7 @@ __all__ = [
     "JobKind",
     "JobKindWithResult",
     "JobState",
+    "JobSummary",
     "Jobs",
     "KV",
     "KeyChange",
@@ -183,6 +187,7 @@ __all__ = [
     "NotFoundError",
     "Opening",
     "Partition",
+    "PauseResult",
     "PermanentError",
     "Permission",
     "PushAttempt",
@@ -193,7 +198,9 @@ __all__ = [
     "PushVerifier",
     "PushedMessage",
     "Queue",
+    "QueueGroup",
     "QueueInfo",
+    "QueuePause",
     "QueueSettings",
     "QuotaError",
     "QuotaReport",
@@ -211,6 +218,7 @@ __all__ = [
     "Sent",
     "ServiceInfo",
     "Snapshot",
+    "Snooze",
     "State",
     "StopEvent",
     "Stream",

@@ -41,6 +41,7 @@ from ._lock import AsyncElections, AsyncLeadership, AsyncLock, AsyncLocks, Holde
 from ._message import AsyncMessage, MessageInfo, NewMessage, Sent
 from ._push_targets import AsyncPushTargets, PushAttempt, PushTargetInfo
 from ._queue import AsyncQueue, QueueInfo, QueueSettings
+from ._queue_control import GroupLimits, GroupList, PauseResult, QueueGroup
 from ._rate_limit import RateLimitResult
 from ._rate_limiter import AsyncRateLimiter
 from ._registry import AsyncRegistration, AsyncRegistry, Health, Instance, ServiceInfo
@@ -841,6 +842,11 @@ class Message(Facade, of=AsyncMessage):
         return self._inner.tracked
 
     @property
+    def attempt_timeout(self) -> timedelta | None:
+        """The time limit of this delivery, if it has one."""
+        return self._inner.attempt_timeout
+
+    @property
     def text(self) -> str:
         return wrap(self._inner.text)
 
@@ -849,11 +855,16 @@ class Message(Facade, of=AsyncMessage):
 
     @property
     def cancelled(self) -> bool:
-        """Whether the handler should stop, because the message was lost or canceled, or the grace period ended.
+        """Whether the handler should stop, because the message was lost or canceled, or time has run out.
 
         Once a handler has seen True, returning does not acknowledge the message. If it finishes anyway, it calls `ack`.
         """
         return wrap(self._inner.cancelled)
+
+    @property
+    def timed_out(self) -> bool:
+        """Whether the handler was cancelled because it exceeded `attempt_timeout`."""
+        return wrap(self._inner.timed_out)
 
     def ack(self) -> None:
         """Acknowledge and delete the message. Raise LostError if its receipt is stale."""
@@ -862,6 +873,10 @@ class Message(Facade, of=AsyncMessage):
     def nack(self, *, delay: Duration | None = None, reason: str = "", dead_letter: bool = False) -> None:
         """Return the message for redelivery, optionally after a delay, or move it to the dead-letter queue."""
         start_here(self._inner._caller, self._inner.nack(delay=delay, reason=reason, dead_letter=dead_letter))
+
+    def snooze(self, delay: Duration) -> None:
+        """Return the message for redelivery after a delay of at most 12 h, without using an attempt."""
+        start_here(self._inner._caller, self._inner.snooze(delay))
 
     def extend(self, visibility: Duration | None = None) -> None:
         """Reset the visibility timeout, starting now. Defaults to the queue's setting."""
@@ -1056,8 +1071,13 @@ class Queue(Facade, of=AsyncQueue):
         """Start a consumer that calls `handler` for each message, and return it.
 
         A message is acknowledged when its handler returns. If the handler raises an exception, the message is retried
-        after a delay. A PermanentError sends it to the dead-letter queue instead. While handlers finish within a round
-        trip, the consumer prefetches up to 100 messages, unless the queue is FIFO or has limits.
+        after a delay. A PermanentError sends it to the dead-letter queue instead, and Snooze postpones it without
+        using an attempt. While handlers finish within a round trip, the consumer prefetches up to 100 messages, unless
+        the queue is FIFO or has limits.
+
+        At the queue's `attempt_timeout`, the server fails the attempt, and the handler is cancelled. `on_error` gets
+        the reason "ATTEMPT_TIMED_OUT", and "HANDLER_STUCK" if the handler keeps running. It then still counts toward
+        `concurrency`.
 
         :param concurrency: the maximum number of concurrent handlers.
         :param visibility: the visibility timeout, which the consumer extends while a handler runs.
@@ -1106,12 +1126,55 @@ class Queue(Facade, of=AsyncQueue):
         """Delete the queue with its messages, settings and push target."""
         run(self._inner.delete())
 
-    def redrive(self, *, to: str | None = None) -> int:
-        """Move this queue's dead letters to their source queues, or to the queue `to`. Return the number moved."""
-        return run(self._inner.redrive(to=to))
+    def redrive(self, *, to: str | None = None, source: str | None = None) -> int:
+        """Move this queue's dead letters to their source queues, or to the queue `to`. Return the number moved.
+
+        With `source`, only the dead letters that came from that queue are moved.
+        """
+        return run(self._inner.redrive(to=to, source=source))
+
+    def pause(self, *, group: str | None = None, reason: str = "") -> PauseResult:
+        """Stop the deliveries of the queue, or of one group, to all consumers.
+
+        Sends continue, running handlers finish, and paused messages do not expire. A message that was already
+        delivered or prefetched can still start. The group "" contains the messages that were sent without one.
+        """
+        return run(self._inner.pause(group=group, reason=reason))
+
+    def unpause(self, *, group: str | None = None) -> bool:
+        """End the pause of the queue, or of one group. Return whether it was paused.
+
+        Paused groups stay paused when the queue's pause ends, and a stopped FIFO group stays stopped.
+        """
+        return run(self._inner.unpause(group=group))
+
+    def groups(self, limit: int = 20) -> GroupList:
+        """Return up to 100 groups with the largest backlogs."""
+        return run(self._inner.groups(limit))
+
+    def group(self, name: str) -> QueueGroup:
+        """Return one group, even if it has no messages."""
+        return run(self._inner.group(name))
+
+    def overridden_groups(self) -> Iterator[QueueGroup]:
+        """Yield the groups that are paused or override a limit, sorted by name."""
+        return iterate(self._inner._caller, self._inner.overridden_groups())
+
+    def set_group_limits(
+        self, group: str, *, in_flight_max: int | None = None, deliveries_per_second: float | None = None
+    ) -> GroupLimits:
+        """Override the limits of one group, and return its overrides after the change.
+
+        An omitted limit does not change, and 0 removes the override. FIFO queues do not support `in_flight_max`.
+        """
+        return run(self._inner.set_group_limits(
+            group,
+            in_flight_max=in_flight_max,
+            deliveries_per_second=deliveries_per_second,
+        ))
 
     def resume_group(self, group: str, *, skip: bool = False) -> bool:
-        """Resume a stopped group. Return whether it was stopped.
+        """Resume a stopped group. Return whether it was stopped. This does not end a pause: see `unpause`.
 
         The message that stopped the group is redelivered. With `skip`, it goes to the dead-letter queue instead.
         """

@@ -12,11 +12,11 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from ._calls import REQUEST_ID_SECONDS, Caller, RetryLoop
-from ._delay import RetryAfter
+from ._delay import RetryAfter, Snooze
 from ._errors import ClosedError, FlotillaError, LostError, PermanentError, find_error
 from ._handles import AsyncRunning
 from ._jobs import InvalidResultError
-from ._message import AsyncMessage, nack_request
+from ._message import AsyncMessage, nack_request, snooze_request
 from ._pace import HOLD_SECONDS, PREFETCH_VISIBILITY_MIN, HandlerPace
 from ._settler import ACK, UNTRIED, Settler
 from ._streams import NoStream
@@ -40,6 +40,7 @@ from ._wire import Duration, Json, datetime_of, error_of_result, to_duration, to
 RECEIVED_MAX = 100
 _JOB_HEARTBEAT_SECONDS = 10  # extensions of a tracked message detect its cancellation
 _DELAY_SECONDS_MAX = 12 * 3600
+_STUCK_SECONDS = 10  # how long a handler has to return after its time limit, unless that limit is shorter
 _EFFECTS_OF_STOPPING = (InterruptedError, InvalidResultError, LostError)  # not worth reporting after a cancellation
 
 
@@ -56,6 +57,7 @@ class ConsumerOptions:
 @dataclass(eq=False, slots=True)
 class _Job:
     message: AsyncMessage
+    asked: float  # when its receive was sent
     handling: asyncio.Task[object] | None = None
     expires: float = math.inf  # when its handler is cancelled, on the clock of the event loop
     stale: bool = False  # the server has rejected its receipt
@@ -64,6 +66,16 @@ class _Job:
     def cancel(self) -> None:
         if not self.message._cancelled and not self.message._settled:
             self.interrupt()
+
+    def time_out(self) -> None:
+        if not self.message._settled:
+            self.message._timed_out = True
+            self.cancel()
+
+    def explain_stale(self) -> None:
+        """Time out if that explains a stale receipt. The server's timer starts before that of the consumer."""
+        if (limit := self.message.attempt_timeout) and time.monotonic() - self.asked >= limit.total_seconds():
+            self.time_out()
 
     def interrupt(self) -> None:
         self.message._cancelled = True
@@ -240,7 +252,7 @@ class AsyncConsumer(AsyncRunning):
         self._start_prefetched()
 
     def _begin(self, message: AsyncMessage, asked: float, *, returns: bool = False) -> None:
-        job = _Job(message)
+        job = _Job(message, asked)
         message._consumed = True
         visibility = self._options.visibility
         age = time.monotonic() - asked
@@ -278,7 +290,7 @@ class AsyncConsumer(AsyncRunning):
                 self._handling -= not returns
                 self._start_prefetched()
                 self._freed()
-            if not job.message._settled and not (job.message._stale and how is not ACK):
+            if how is not None and not job.message._settled and not (job.message._stale and how is not ACK):
                 if how is not UNTRIED:
                     await job.message._flush_progress()
                 settled = self._settler.add(job.message, how, self._pace.gather_seconds)
@@ -294,14 +306,19 @@ class AsyncConsumer(AsyncRunning):
             del self._jobs[job]
             self._freed()
 
-    async def _handle(self, job: _Job) -> tuple[str, Json]:
-        """Run the handler, and return the call that settles the message."""
+    async def _handle(self, job: _Job) -> tuple[str, Json] | None:
+        """Run the handler, and return the call that settles the message, if it needs one."""
         message = job.message
         if self._stopping.done() or message._cancelled:
             return UNTRIED
         began = time.monotonic()
-        error = await self._invoke(job)
+        error = await (self._invoke_with_limit(job) if message.attempt_timeout else self._invoke(job))
         self._pace.finished(time.monotonic() - began)
+        if message._timed_out and not message._settled and (error or message._saw_cancelled or job.interrupted):
+            await self._report(_time_limit_error(message, error), message)
+            return None  # the server fails the attempt, and a nack could replace its reason or undo the attempt
+        if (snooze := find_error(error, Snooze)) and not find_error(error, PermanentError):
+            return "NackMessages", snooze_request(snooze.seconds)
         # A handler that noticed its cancellation may have stopped early, however it ends. A thread notices only if it
         # checks, so one that never saw the cancellation has run to its end.
         if message._saw_cancelled or job.interrupted:
@@ -323,6 +340,24 @@ class AsyncConsumer(AsyncRunning):
         reason = _describe(retry or error)
         delay = retry.seconds if retry else await self._delay(message.deliveries)
         return "NackMessages", nack_request(delay, reason, False)
+
+    async def _invoke_with_limit(self, job: _Job) -> BaseException | None:
+        enforcing = self._tasks.spawn(self._enforce_time_limit(job))
+        try:
+            return await self._invoke(job)
+        finally:
+            enforcing.cancel()
+
+    async def _enforce_time_limit(self, job: _Job) -> None:
+        """Cancel the handler at its time limit, and report it if it keeps running."""
+        message = job.message
+        limit = message.attempt_timeout.total_seconds() if message.attempt_timeout else math.inf
+        await asyncio.sleep(message._arrived + limit - time.monotonic())
+        job.time_out()
+        if message._timed_out:
+            await asyncio.sleep(min(limit, _STUCK_SECONDS))
+            text = "the handler keeps running after its time limit, and still occupies a concurrency slot"
+            await self._tasks.finish(self._report(FlotillaError(text, "HANDLER_STUCK"), message))
 
     async def _invoke(self, job: _Job) -> BaseException | None:
         """Run the handler, and return its error."""
@@ -360,7 +395,7 @@ class AsyncConsumer(AsyncRunning):
             await first(self._renew_now, timeout=asked + interval - time.monotonic())
             urgent, self._renew_now = self._renew_now.done(), signal()
             asked = time.monotonic()
-            jobs = [job for job in self._jobs if not job.stale and not job.message._settled]
+            jobs = [job for job in self._jobs if not (job.stale or job.message._settled or job.message._timed_out)]
             if urgent or asked + interval - renewed_all >= self._options.visibility / 3:
                 renewed_all = asked
             else:
@@ -388,6 +423,7 @@ class AsyncConsumer(AsyncRunning):
                 # The handler may have acknowledged the message itself, and may still be waiting for the response.
                 job.stale = True
                 job.message._stale = job.message.tracked
+                job.explain_stale()
                 self._keep(job, min(timeout, 1))
 
     async def _finish(self) -> None:
@@ -408,6 +444,13 @@ class AsyncConsumer(AsyncRunning):
 async def wait_for_messages(caller: Caller, queue: str, retries: RetryLoop) -> None:
     """Wait until a message may be available. Unlike a receive, this is safe to cancel."""
     await caller.wait_for("QueueService/AwaitMessages", {"queue": queue}, lambda result: result.get("ready"), retries)
+
+
+def _time_limit_error(message: AsyncMessage, error: BaseException | None) -> FlotillaError:
+    text = f"the attempt exceeded the queue's time limit of {message.attempt_timeout}"
+    failure = FlotillaError(text, "ATTEMPT_TIMED_OUT")
+    failure.__cause__ = None if isinstance(error, _EFFECTS_OF_STOPPING) else error
+    return failure
 
 
 def _describe(error: BaseException) -> str:

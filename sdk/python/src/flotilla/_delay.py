@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from ._errors import invalid
 from ._wire import Duration, to_seconds
 
 _SECONDS_MAX = 12 * 3600
@@ -15,6 +16,17 @@ class RetryAfter(Exception):
         self.seconds = min(to_seconds(delay, "delay"), _SECONDS_MAX)
 
 
+class Snooze(RetryAfter):
+    """Raise this in a consumer's handler to postpone the message without using an attempt.
+
+    It is not reported as a failure. A delay above 12 h raises InvalidError, which fails the attempt. In a push handler,
+    it is the same as RetryAfter, so the attempt counts.
+    """
+
+    def __init__(self, delay: Duration) -> None:
+        super().__init__(snooze_seconds(delay), "the handler snoozed the message")
+
+
 class DeferAck(Exception):
     """Raise this in a push handler to end the request without acknowledging the message.
 
@@ -24,3 +36,9 @@ class DeferAck(Exception):
     def __init__(self, timeout: Duration) -> None:
         super().__init__("only a push handler can defer an acknowledgement")
         self.seconds = min(to_seconds(timeout, "timeout"), _SECONDS_MAX)
+
+
+def snooze_seconds(delay: Duration) -> float:
+    if (seconds := to_seconds(delay, "delay")) > _SECONDS_MAX:
+        raise invalid("delay", f"a snooze can last at most 12 h, not {seconds:g} s: snooze again after the redelivery")
+    return seconds

@@ -20,7 +20,19 @@ class JobFailure:
     started_at: datetime | None
     failed_at: datetime | None
     error: str
-    """The first 512 bytes of the handler's error, or a description of a timeout."""
+    """The handler's error, or a description of a timeout. Above 512 bytes, its beginning and its end are kept."""
+
+
+@dataclass(frozen=True, slots=True)
+class JobSummary:
+    """Identifies what a job was sent with, even after its message has been deleted."""
+
+    kind: str
+    group: str
+    arguments: bytes
+    """Up to 256 bytes from the start of the message body."""
+    arguments_size: int
+    """The size of the whole body in bytes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,6 +59,8 @@ class JobInfo:
     reason: str
     """Why the job was canceled, or why the result of a push request was not stored."""
     replaced_by: int | None
+    summary: JobSummary | None = None
+    """None unless the caller may read the queue's messages."""
 
     @property
     def finished(self) -> bool:
@@ -84,7 +98,13 @@ def job_info(job: Json) -> JobInfo:
         result=bytes_of(job, "result"),
         reason=job.get("reason", ""),
         replaced_by=int_of(job, "replacedBy") or None,
+        summary=_summary(job["summary"]) if "summary" in job else None,
     )
+
+
+def _summary(summary: Json) -> JobSummary:
+    kind, group = summary.get("kind", ""), summary.get("group", "")
+    return JobSummary(kind, group, bytes_of(summary, "arguments"), int_of(summary, "argumentsSize"))
 
 
 def _failure(failure: Json) -> JobFailure:

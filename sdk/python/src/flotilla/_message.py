@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import contextlib
 import json
+import time
 from collections.abc import Mapping
 from dataclasses import KW_ONLY, dataclass
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import Any, Literal
 
 from ._calls import Caller
+from ._delay import snooze_seconds
 from ._direct import any_thread
 from ._errors import FlotillaError, LostError, QuotaError, UnavailableError, invalid
 from ._jobs import Job, checked_result, message_content
@@ -21,6 +23,7 @@ from ._wire import (
     datetime_of,
     error_of_result,
     int_of,
+    timedelta_of,
     to_bytes,
     to_duration,
     to_enum,
@@ -105,6 +108,8 @@ class AsyncMessage:
     receipt: str
     tracked: bool
     """Whether the message is tracked as a job, so that it can have progress and a result."""
+    attempt_timeout: timedelta | None
+    """The time limit of this delivery, if it has one."""
 
     def __init__(self, caller: Caller, queue: str, message: Json, received: Json | None = None) -> None:
         self.id = int_of(message, "id")
@@ -116,6 +121,7 @@ class AsyncMessage:
         self.sent_at = datetime_of(message["sentAt"])
         self.receipt = message["receipt"]
         self.tracked = "tracked" in message
+        self.attempt_timeout = timedelta_of(message, "attemptTimeout")
         self._caller = caller
         # `received` is the receive request. Without it, the message may be tracked, and its timeout is unknown.
         self._reports = self.tracked or received is None
@@ -125,6 +131,8 @@ class AsyncMessage:
         self._settled = False
         self._cancelled = False
         self._saw_cancelled = False
+        self._timed_out = False
+        self._arrived = time.monotonic() if self.attempt_timeout else 0
         self._consumed = False  # a consumer extends its visibility timeout
         self._unsent_progress: bytes | None = None  # the consumer sends it with the next extension
 
@@ -137,12 +145,17 @@ class AsyncMessage:
 
     @property
     def cancelled(self) -> bool:
-        """Whether the handler should stop, because the message was lost or canceled, or the grace period ended.
+        """Whether the handler should stop, because the message was lost or canceled, or time has run out.
 
         Once a handler has seen True, returning does not acknowledge the message. If it finishes anyway, it calls `ack`.
         """
         self._saw_cancelled = self._cancelled
         return self._cancelled
+
+    @property
+    def timed_out(self) -> bool:
+        """Whether the handler was cancelled because it exceeded `attempt_timeout`."""
+        return self._timed_out
 
     @any_thread
     async def ack(self) -> None:
@@ -153,6 +166,11 @@ class AsyncMessage:
     async def nack(self, *, delay: Duration | None = None, reason: str = "", dead_letter: bool = False) -> None:
         """Return the message for redelivery, optionally after a delay, or move it to the dead-letter queue."""
         await self._settle("NackMessages", nack_request(delay, reason, dead_letter))
+
+    @any_thread
+    async def snooze(self, delay: Duration) -> None:
+        """Return the message for redelivery after a delay of at most 12 h, without using an attempt."""
+        await self._settle("NackMessages", snooze_request(delay))
 
     @any_thread
     async def extend(self, visibility: Duration | None = None) -> None:
@@ -222,8 +240,19 @@ class AsyncMessage:
 
 
 def nack_request(delay: Duration | None, reason: str, dead_letter: bool) -> Json:
-    reason = reason.encode(errors="replace")[:_REASON_BYTES_MAX].decode(errors="ignore")
-    return {"delay": to_duration(delay, "delay"), "reason": reason, "deadLetter": dead_letter}
+    return {"delay": to_duration(delay, "delay"), "reason": _shortened(reason), "deadLetter": dead_letter}
+
+
+def snooze_request(delay: Duration) -> Json:
+    return {"delay": to_duration(snooze_seconds(delay), "delay"), "untried": True}  # a reason would record a failure
+
+
+def _shortened(reason: str) -> str:
+    """Remove the middle of a long reason. It starts with the exception's class, and a traceback ends with its cause."""
+    encoded, half = reason.encode(errors="replace"), _REASON_BYTES_MAX // 2 - 2  # leaves space for the ellipsis
+    if len(encoded) > _REASON_BYTES_MAX:
+        encoded = encoded[:half] + "…".encode() + encoded[-half:]
+    return encoded.decode(errors="ignore")
 
 
 def new_message(message: NewMessage | Data | Job) -> Json:

@@ -17,6 +17,17 @@ from ._handles import opens
 from ._job_info import JobInfo, JobState, job_error, job_info
 from ._jobs import Job, JobKindWithResult
 from ._message import AsyncMessage, MessageInfo, NewMessage, Sent, message_info, new_message, sent_of
+from ._queue_control import (
+    GroupLimits,
+    GroupList,
+    PauseResult,
+    QueueGroup,
+    QueuePause,
+    limits_of,
+    pause_of,
+    pause_result,
+    queue_group,
+)
 from ._tasks import Interrupted, invoke, until
 from ._tracing import traced_messages
 from ._wire import (
@@ -37,7 +48,7 @@ T = TypeVar("T")
 
 _VISIBILITY_SECONDS_MAX = 12 * 3600
 _UPDATE_ATTEMPTS_MAX = 100
-_DURATIONS = ("visibility", "retention", "delay", "dedup_window", "job_retention")
+_DURATIONS = ("visibility", "retention", "delay", "dedup_window", "job_retention", "attempt_timeout")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -63,6 +74,8 @@ class QueueSettings:
     group_deliveries_per_second: float = 0
     job_retention: Duration | None = None
     """Track new messages as jobs, and keep a finished job for this long, from 1 min to 30 days. See `Queue.job`."""
+    attempt_timeout: Duration | None = None
+    """The time limit per attempt, from 1 s to 7 days. A longer attempt fails, and its handler is cancelled."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,6 +90,9 @@ class QueueInfo:
     dead: int
     oldest_at: datetime | None
     has_push_target: bool = False
+    pause: QueuePause | None = None
+    """Set if the whole queue is paused."""
+    paused_groups: int = 0
 
 
 class AsyncQueue:
@@ -193,8 +209,13 @@ class AsyncQueue:
         """Start a consumer that calls `handler` for each message, and return it.
 
         A message is acknowledged when its handler returns. If the handler raises an exception, the message is retried
-        after a delay. A PermanentError sends it to the dead-letter queue instead. While handlers finish within a round
-        trip, the consumer prefetches up to 100 messages, unless the queue is FIFO or has limits.
+        after a delay. A PermanentError sends it to the dead-letter queue instead, and Snooze postpones it without
+        using an attempt. While handlers finish within a round trip, the consumer prefetches up to 100 messages, unless
+        the queue is FIFO or has limits.
+
+        At the queue's `attempt_timeout`, the server fails the attempt, and the handler is cancelled. `on_error` gets
+        the reason "ATTEMPT_TIMED_OUT", and "HANDLER_STUCK" if the handler keeps running. It then still counts toward
+        `concurrency`.
 
         :param concurrency: the maximum number of concurrent handlers.
         :param visibility: the visibility timeout, which the consumer extends while a handler runs.
@@ -218,7 +239,7 @@ class AsyncQueue:
 
     async def configure(self, settings: QueueSettings) -> None:
         """Replace all settings. To change only some of them, use `update`."""
-        await self._write("SetQueue", {"settings": _encode(settings)})
+        await self._set({"settings": _encode(settings)})
 
     async def update(self, change: Callable[[QueueSettings], QueueSettings]) -> None:
         """Change some settings, without undoing a concurrent change.
@@ -234,7 +255,7 @@ class AsyncQueue:
             # A newer server may have settings that this version does not know.
             request = {"settings": {**current["queue"].get("settings", {}), **_encode(changed)}}
             try:
-                await self._write("SetQueue", {**request, "ifVersion": int_of(current, "version")})
+                await self._set({**request, "ifVersion": int_of(current, "version")})
                 return
             except FlotillaError as error:
                 if error.reason != "VERSION_MISMATCH" or attempt == _UPDATE_ATTEMPTS_MAX:
@@ -258,17 +279,67 @@ class AsyncQueue:
         """Delete the queue with its messages, settings and push target."""
         await self._write("PurgeQueue", {"remove": True})
 
-    async def redrive(self, *, to: str | None = None) -> int:
-        """Move this queue's dead letters to their source queues, or to the queue `to`. Return the number moved."""
-        moved = 0
+    async def redrive(self, *, to: str | None = None, source: str | None = None) -> int:
+        """Move this queue's dead letters to their source queues, or to the queue `to`. Return the number moved.
+
+        With `source`, only the dead letters that came from that queue are moved.
+        """
+        if source == "":
+            raise invalid("source", "must not be empty: omit it to move all dead letters")
+        moved, token = 0, None
         while True:
-            response = await self._write("RedriveMessages", {"to": to})
-            moved += int_of(response, "moved")
-            if not response.get("more") or not response.get("moved"):
+            response = await self._write("RedriveMessages", {"to": to, "source": source, "pageToken": token})
+            moved, token = moved + int_of(response, "moved"), response.get("nextPageToken")
+            if not response.get("more") or not (response.get("moved") or token):
                 return moved
 
+    async def pause(self, *, group: str | None = None, reason: str = "") -> PauseResult:
+        """Stop the deliveries of the queue, or of one group, to all consumers.
+
+        Sends continue, running handlers finish, and paused messages do not expire. A message that was already
+        delivered or prefetched can still start. The group "" contains the messages that were sent without one.
+        """
+        return pause_result(await self._write("PauseQueue", {"group": group, "reason": reason}))
+
+    async def unpause(self, *, group: str | None = None) -> bool:
+        """End the pause of the queue, or of one group. Return whether it was paused.
+
+        Paused groups stay paused when the queue's pause ends, and a stopped FIFO group stays stopped.
+        """
+        return "wasPaused" in await self._write("UnpauseQueue", {"group": group})
+
+    async def groups(self, limit: int = 20) -> GroupList:
+        """Return up to 100 groups with the largest backlogs."""
+        page = await self._read("ListGroups", {"limit": limit})
+        return GroupList([queue_group(one) for one in page.get("groups", ())], "more" in page, "approximate" in page)
+
+    async def group(self, name: str) -> QueueGroup:
+        """Return one group, even if it has no messages."""
+        return queue_group((await self._read("ListGroups", {"group": name}))["groups"][0])
+
+    async def overridden_groups(self) -> AsyncIterator[QueueGroup]:
+        """Yield the groups that are paused or override a limit, sorted by name."""
+        after = None
+        while True:
+            page = await self._read("ListGroups", {"overridden": True, "limit": 100, "after": after})
+            for group in map(queue_group, page.get("groups", ())):
+                after = group.name
+                yield group
+            if not page.get("more"):
+                return
+
+    async def set_group_limits(
+        self, group: str, *, in_flight_max: int | None = None, deliveries_per_second: float | None = None
+    ) -> GroupLimits:
+        """Override the limits of one group, and return its overrides after the change.
+
+        An omitted limit does not change, and 0 removes the override. FIFO queues do not support `in_flight_max`.
+        """
+        request = {"group": group, "inFlightMax": in_flight_max, "deliveriesPerSecond": deliveries_per_second}
+        return limits_of(await self._write("SetGroupLimits", request))
+
     async def resume_group(self, group: str, *, skip: bool = False) -> bool:
-        """Resume a stopped group. Return whether it was stopped.
+        """Resume a stopped group. Return whether it was stopped. This does not end a pause: see `unpause`.
 
         The message that stopped the group is redelivered. With `skip`, it goes to the dead-letter queue instead.
         """
@@ -373,6 +444,16 @@ class AsyncQueue:
     def __repr__(self) -> str:
         return f"<Queue {self.name!r}>"
 
+    async def _set(self, request: Json) -> None:
+        # Without the list, the server keeps the newer settings that are unset.
+        names = [field.name for field in fields(QueueSettings)]
+        try:
+            await self._write("SetQueue", {**request, "updateFields": names})
+        except FlotillaError as error:
+            if error.reason != "UNIMPLEMENTED" or "updateFields" not in str(error):
+                raise
+            await self._write("SetQueue", request)  # an older server, which always replaces all settings
+
     async def _job(self, job: Sent | int | str) -> JobInfo:
         return job_info((await self._read_jobs("GetJob", _identify(job)))["job"])
 
@@ -402,6 +483,8 @@ def queue_info(queue: Json) -> QueueInfo:
         dead=int_of(queue, "dead"),
         oldest_at=moment_of(queue, "oldestAt"),
         has_push_target="hasPushTarget" in queue,
+        pause=pause_of(queue),
+        paused_groups=int_of(queue, "pausedGroups"),
     )
 
 
@@ -425,6 +508,8 @@ def _message_of(job: JobInfo) -> Json:
 def _encode(settings: QueueSettings) -> Json:
     encoded = {field.name: getattr(settings, field.name) for field in fields(settings)}
     encoded |= {name: to_duration(encoded[name], name) for name in _DURATIONS}
+    if not settings.attempt_timeout:
+        encoded["attempt_timeout"] = None
     return {_camel(name): value for name, value in encoded.items()}
 
 
