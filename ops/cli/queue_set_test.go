@@ -36,6 +36,11 @@ func (q *racedQueue) SetQueue(_ context.Context, req *flotillav1.SetQueueRequest
 	return &flotillav1.SetQueueResponse{}, nil
 }
 
+// ListGroups shows the SDK that the server supports all settings.
+func (*racedQueue) ListGroups(context.Context, *flotillav1.ListGroupsRequest) (*flotillav1.ListGroupsResponse, error) {
+	return &flotillav1.ListGroupsResponse{}, nil
+}
+
 // setDeliveriesMax runs `queue set --deliveries-max 5` against a queue.
 func (q *racedQueue) setDeliveriesMax(t *testing.T) {
 	t.Helper()

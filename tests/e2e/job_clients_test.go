@@ -147,3 +147,22 @@ func TestSDKKeepsWaitingForAJobAcrossAFailover(t *testing.T) {
 		require.ErrorIs(t, <-ended, flotilla.ErrJobExpired)
 	})
 }
+
+// The SDKs wait on a stream, whose results must be prepared for the caller like the response of a lookup.
+func TestAwaitedJobExplainsItsFailuresAndHidesItsSummaryFromASender(t *testing.T) {
+	t.Parallel()
+	dev := process.Shared(t)
+	q := dev.Client(t).Namespace("default").Queue("jobs")
+	require.NoError(t, q.Set(t.Context(), flotilla.QueueSettings{JobRetention: time.Hour}))
+	sent, err := q.Send(t.Context(), []byte("private"), nil)
+	require.NoError(t, err)
+	_, err = q.Purge(t.Context())
+	require.NoError(t, err)
+	run := asTenant(t, dev, dev.Info.APIKey)
+	sender := asTenant(t, dev, printedKey.FindString(run(done, "key create --allow queue-send")))
+	wait := "job wait jobs -o json -- " + string(sent.Handle)
+	require.Contains(t, run(failed, wait), `"arguments":"private"`)
+	shown := sender(failed, wait)
+	require.NotContains(t, shown, "private")
+	require.Contains(t, shown, "the queue was purged")
+}

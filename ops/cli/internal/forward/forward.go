@@ -104,11 +104,15 @@ func (f *forwarder) handle(ctx context.Context, m *flotilla.Message, allowed boo
 		return
 	}
 	f.restoreAttempts(m)
-	result := f.deliver(ctx, m)
+	result, timedOut := f.deliver(ctx, m)
 	if result.Outcome == webhook.Gone {
 		f.stop(errGone)
 	}
-	action, err := f.settle(settling, m, result)
+	// The server fails an attempt at its time limit, and a nack could undo that.
+	action, err := "exceeded the queue's time limit", error(nil)
+	if !timedOut {
+		action, err = f.settle(settling, m, result)
+	}
 	if errors.Is(err, flotilla.ErrReceiptStale) { // receivers may use the receipt before they respond
 		action = "already settled or expired"
 	} else if err != nil {
@@ -119,8 +123,8 @@ func (f *forwarder) handle(ctx context.Context, m *flotilla.Message, allowed boo
 	f.Report(m, result, action)
 }
 
-// deliver sends the request, and extends the message's visibility timeout meanwhile.
-func (f *forwarder) deliver(ctx context.Context, m *flotilla.Message) webhook.Result {
+// deliver sends the request, and extends the message's visibility timeout meanwhile. It cancels the request at the queue's time limit.
+func (f *forwarder) deliver(ctx context.Context, m *flotilla.Message) (_ webhook.Result, timedOut bool) {
 	ctx, cancel := outlast(ctx, grace)
 	defer cancel()
 	// The send time distinguishes messages that have the same ID in different clusters.
@@ -131,10 +135,17 @@ func (f *forwarder) deliver(ctx context.Context, m *flotilla.Message) webhook.Re
 	})
 	done := make(chan webhook.Result, 1)
 	go func() { done <- f.Target.Deliver(ctx, id, envelope) }()
+	var limit <-chan time.Time
+	if m.AttemptTimeout > 0 {
+		limit = time.After(m.AttemptTimeout)
+	}
 	for {
 		select {
 		case result := <-done:
-			return result
+			return result, false
+		case <-limit:
+			cancel()
+			return <-done, true
 		case <-time.After(visibility / 3):
 			if err := m.Extend(ctx, visibility); m.Tracked && errors.Is(err, flotilla.ErrReceiptStale) && f.isCanceled(ctx, m) {
 				cancel() // settle reports the lost message

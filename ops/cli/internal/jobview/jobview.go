@@ -47,11 +47,15 @@ func Wait(ctx context.Context, out *output.Printer, q *flotilla.Queue, ref floti
 
 // Print prints a job with its failed attempts.
 func Print(out *output.Printer, job *flotilla.JobInfo) error {
+	kind, group, arguments := Summary(job)
 	rows := [][]string{
 		{"id", output.Int(job.ID)},
 		{"state", job.State.String()},
 		{"queue", job.Queue},
 		{"message in", job.CurrentQueue},
+		{"kind", kind},
+		{"group", group},
+		{"arguments", arguments},
 		{"sent", Time(job.SentAt)},
 		{"due", Time(job.DueAt)},
 		{"started", Time(job.StartedAt)},
@@ -81,11 +85,16 @@ func JSON(job *flotilla.JobInfo) output.Object {
 	for i, f := range job.Failures {
 		failures[i] = output.Object{{"attempt", f.Attempt}, {"started_at?", f.StartedAt}, {"failed_at?", f.FailedAt}, {"error", f.Error}}
 	}
+	var summary output.Object
+	if s := job.Summary; s != nil {
+		summary = output.Object{{"kind?", s.Kind}, {"group?", s.Group}, {"arguments?", s.Arguments}, {"arguments_size", s.ArgumentsSize}}
+	}
 	return output.Object{
 		{"id", job.ID},
 		{"state", job.State.String()},
 		{"queue", job.Queue},
 		{"current_queue?", job.CurrentQueue},
+		{"summary?", summary},
 		{"sent_at", job.SentAt},
 		{"due_at?", job.DueAt},
 		{"started_at?", job.StartedAt},
@@ -97,6 +106,18 @@ func JSON(job *flotilla.JobInfo) output.Object {
 		{"reason?", job.Reason},
 		{"replaced_by?", job.ReplacedBy},
 	}
+}
+
+// Summary returns a job's kind, its group and the start of its arguments. All are empty if the caller may not read messages.
+func Summary(job *flotilla.JobInfo) (kind, group, arguments string) {
+	s := job.Summary
+	if s == nil {
+		return "", "", ""
+	}
+	if arguments = string(s.Arguments); s.ArgumentsSize > len(s.Arguments) {
+		arguments += fmt.Sprintf("… (%d bytes)", s.ArgumentsSize)
+	}
+	return s.Kind, s.Group, arguments
 }
 
 // Reason returns why a job was canceled or has no result, or "".

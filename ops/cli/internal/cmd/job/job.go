@@ -60,11 +60,13 @@ func newListCommand(env *term.Env) *cobra.Command {
 	}
 	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
 		q, empty := ns.Queue(args[0]), true
-		header := []string{"ID", "STATE", "ATTEMPTS", "SENT", "FINISHED", "DETAIL"}
+		header := []string{"ID", "STATE", "ATTEMPTS", "SENT", "FINISHED", "KIND", "GROUP", "ARGUMENTS", "DETAIL"}
 		err := output.List(out, jobsIn(ctx, env, q, states, *limit), header, func(job *flotilla.JobInfo) (any, []string) {
 			empty = false
+			kind, group, arguments := jobview.Summary(job)
 			return jobview.JSON(job), []string{
-				output.Int(job.ID), job.State.String(), output.Int(job.Attempts), output.Time(job.SentAt), cmp.Or(jobview.Time(job.FinishedAt), "-"), detail(job),
+				output.Int(job.ID), job.State.String(), output.Int(job.Attempts), output.Time(job.SentAt), cmp.Or(jobview.Time(job.FinishedAt), "-"),
+				cmp.Or(kind, "-"), cmp.Or(group, "-"), cmp.Or(shorten(arguments, 40, 0), "-"), detail(job),
 			}
 		})
 		if err == nil && empty {
@@ -96,16 +98,20 @@ func jobsIn(ctx context.Context, env *term.Env, q *flotilla.Queue, states []flot
 
 // detail summarizes a job's progress, reason or last error.
 func detail(job *flotilla.JobInfo) string {
-	const lettersMax = 80
 	text := jobview.Reason(job)
 	if job.State == flotilla.JobRunning {
 		text = string(job.Progress)
 	} else if n := len(job.Failures); n > 0 && text == "" && job.State != flotilla.JobDone {
 		text = job.Failures[n-1].Error
 	}
+	return shorten(text, 30, 50) // a traceback names its cause at the end
+}
+
+// shorten returns text on one line, with at most head letters from its beginning and tail letters from its end.
+func shorten(text string, head, tail int) string {
 	letters := []rune(strings.Join(strings.Fields(text), " "))
-	if len(letters) > lettersMax {
-		return string(letters[:lettersMax]) + "…"
+	if len(letters) > head+tail {
+		return string(letters[:head]) + "…" + string(letters[len(letters)-tail:])
 	}
 	return string(letters)
 }
@@ -113,7 +119,7 @@ func detail(job *flotilla.JobInfo) string {
 func newGetCommand(env *term.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "get QUEUE JOB",
-		Short:   "Show a job's state, progress, result and failed attempts",
+		Short:   "Show a job's state, arguments, progress, result and failed attempts",
 		Example: "  $ flotilla job get reports 17",
 	}
 	out := output.Bind(env, cmd)

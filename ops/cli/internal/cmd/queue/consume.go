@@ -30,7 +30,8 @@ const deadStatusMax = 125
 
 func newConsumeCommand(env *term.Env) *cobra.Command {
 	consume := flotilla.ConsumeOptions{}
-	var deadStatus int
+	var deadStatus, snoozeStatus int
+	var snoozeDelay time.Duration
 	var storeStderr, hideStderr, storeResult bool
 	cmd := &cobra.Command{
 		Use:   "consume QUEUE [flags] -- COMMAND [ARG]...",
@@ -50,6 +51,9 @@ If the command exits with --dead-letter-status, the message is dead-lettered wit
 retries. A failed message keeps the exit status as its reason. --store-stderr adds the end of the
 command's stderr, up to 1 KiB, which anyone who can view the queue can then read.
 
+If the command exits with --snooze-status, the message is redelivered after --snooze-delay without
+using an attempt. At the queue's --attempt-timeout, the attempt fails and the command is terminated.
+
 If the queue tracks jobs, --store-result stores the command's stdout as the job's result. More than
 16 KiB dead-letters the job. The command is terminated if its job is canceled.`,
 		Example: `  $ flotilla queue consume mails -- ./send-mail
@@ -66,6 +70,12 @@ If the queue tracks jobs, --store-result stores the command's stdout as the job'
 			if deadStatus < 0 || deadStatus > deadStatusMax {
 				return exit.Usagef("--dead-letter-status must be 1 to %d, or 0 for none: higher statuses mean that the command could not start or was killed by a signal", deadStatusMax)
 			}
+			if snoozeStatus < 0 || snoozeStatus > deadStatusMax || snoozeStatus != 0 && snoozeStatus == deadStatus {
+				return exit.Usagef("--snooze-status must be 1 to %d, or 0 for none, and must differ from --dead-letter-status", deadStatusMax)
+			}
+			if snoozeDelay < 0 || errors.Is(flotilla.Snooze(snoozeDelay), flotilla.ErrInvalid) {
+				return exit.Usagef("--snooze-delay must be from 0s to 12h")
+			}
 			return nil
 		},
 	}
@@ -73,6 +83,8 @@ If the queue tracks jobs, --store-result stores the command's stdout as the job'
 	f.IntVar(&consume.Concurrency, "concurrency", 1, "maximum number of concurrent commands")
 	f.DurationVar(&consume.Visibility, "visibility", 0, "visibility timeout, extended while the command runs; messages are redelivered after it if this machine fails (default 30s)")
 	f.IntVar(&deadStatus, "dead-letter-status", 0, "exit status, from 1 to 125, that dead-letters the message immediately (default none)")
+	f.IntVar(&snoozeStatus, "snooze-status", 0, "exit status, from 1 to 125, that postpones the message without using an attempt (default none)")
+	f.DurationVar(&snoozeDelay, "snooze-delay", time.Minute, "how long --snooze-status postpones the message, up to 12h")
 	f.BoolVar(&storeStderr, "store-stderr", false, "store the end of the command's stderr with a failed message")
 	f.BoolVar(&hideStderr, "hide-stderr", false, "never read the command's stderr, so that it can be a terminal; overrides --store-stderr")
 	f.BoolVar(&storeResult, "store-result", false, "store the command's stdout as the result of a tracked job, instead of printing it")
@@ -80,11 +92,12 @@ If the queue tracks jobs, --store-result stores the command's stdout as the job'
 		if failed, ok := errors.AsType[*commandError](err); ok {
 			err = failed.cause // its stderr was already printed
 		}
-		env.Notef("message %d: %v", m.ID, err)
+		env.Notef("message %d: %s", m.ID, strings.TrimPrefix(err.Error(), "flotilla: "))
 	}
 	return api.WatchCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string, _ *api.OutageLog) error {
 		command := &messageCommand{
 			env: env, args: args[1:], ending: ctx, grace: child.GraceDefault, deadStatus: exit.StatusError(deadStatus),
+			snoozeStatus: exit.StatusError(snoozeStatus), snoozeDelay: snoozeDelay,
 			hideStderr: hideStderr, storeStderr: storeStderr, storeResult: storeResult,
 		}
 		if consume.Visibility > 0 { // the command must exit before the message is redelivered
@@ -105,8 +118,9 @@ type messageCommand struct {
 	// ending is canceled when the consumer starts to shut down.
 	ending context.Context //nolint:containedctx // shared by all messages
 	grace  time.Duration
-	// deadStatus is the exit status that dead-letters the message, or 0 for none.
-	deadStatus                           exit.StatusError
+	// deadStatus and snoozeStatus are the exit statuses that dead-letter and postpone the message, or 0 for none.
+	deadStatus, snoozeStatus             exit.StatusError
+	snoozeDelay                          time.Duration
 	hideStderr, storeStderr, storeResult bool
 }
 
@@ -172,6 +186,9 @@ func (c *messageCommand) settle(ctx context.Context, m *flotilla.Message, failed
 	}
 	if ctx.Err() != nil {
 		return failed
+	}
+	if errors.Is(failed, c.snoozeStatus) {
+		return flotilla.Snooze(c.snoozeDelay)
 	}
 	if status, ok := errors.AsType[exit.StatusError](failed); errors.Is(failed, exit.ErrInterrupted) || ok && slices.ContainsFunc(child.Signals(), func(s os.Signal) bool {
 		s1, ok := s.(syscall.Signal)

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/guptarohit/asciigraph"
@@ -13,6 +15,7 @@ import (
 	"github.com/flotillakv/flotilla/internal/pacing"
 	"github.com/flotillakv/flotilla/ops/cli/internal/api"
 	"github.com/flotillakv/flotilla/ops/cli/internal/cmdline"
+	"github.com/flotillakv/flotilla/ops/cli/internal/config"
 	"github.com/flotillakv/flotilla/ops/cli/internal/output"
 	"github.com/flotillakv/flotilla/ops/cli/internal/term"
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
@@ -42,9 +45,11 @@ func queueJSON(q *flotilla.QueueInfo) output.Object {
 		{"delayed", q.Delayed},
 		{"dead", q.Dead},
 		{"stopped", q.Stopped},
+		{"pause?", pauseJSON(q.Pause)},
+		{"paused_groups?", q.PausedGroups},
 		{"at_limit?", q.AtLimit},
 		{"has_push_target?", q.HasPushTarget},
-		{"oldest_age?", ageOf(q)},
+		{"oldest_age?", ageOf(q.OldestAt)},
 		{"sent", q.Sent},
 		{"delivered", q.Delivered},
 		{"acked", q.Acked},
@@ -57,20 +62,38 @@ func queueJSON(q *flotilla.QueueInfo) output.Object {
 }
 
 // ageOf returns the age of the oldest ready message, or "" if there is none.
-func ageOf(q *flotilla.QueueInfo) string {
-	if q.OldestAt.IsZero() {
+func ageOf(oldestAt time.Time) string {
+	if oldestAt.IsZero() {
 		return ""
 	}
-	return max(0, time.Since(q.OldestAt)).Round(time.Second).String()
+	return max(0, time.Since(oldestAt)).Round(time.Second).String()
 }
 
 func printQueues(out *output.Printer, queues ...*flotilla.QueueInfo) error {
 	header := []string{"NAME", "READY", "IN FLIGHT", "DELAYED", "DEAD", "OLDEST"}
+	paused := slices.ContainsFunc(queues, func(q *flotilla.QueueInfo) bool { return pausesOf(q) != "" })
+	if paused {
+		header = append(header, "PAUSED")
+	}
 	return output.List(out, output.Each(queues), header, func(q *flotilla.QueueInfo) (any, []string) {
-		return queueJSON(q), []string{
-			term.Quote(q.Name), output.Int(q.Ready), output.Int(q.InFlight), output.Int(q.Delayed), output.Int(q.Dead), ageOf(q),
+		row := []string{term.Quote(q.Name), output.Int(q.Ready), output.Int(q.InFlight), output.Int(q.Delayed), output.Int(q.Dead), ageOf(q.OldestAt)}
+		if paused {
+			row = append(row, pausesOf(q))
 		}
+		return queueJSON(q), row
 	})
+}
+
+// pausesOf describes a queue's pause, and counts its paused groups. It returns "" if nothing is paused.
+func pausesOf(q *flotilla.QueueInfo) string {
+	var parts []string
+	if q.Pause != nil {
+		parts = append(parts, describePause(q.Pause))
+	}
+	if q.PausedGroups > 0 {
+		parts = append(parts, countGroups(q.PausedGroups))
+	}
+	return strings.Join(parts, ", and ")
 }
 
 // printQueue prints a queue's counts, followed by the settings that have been set.
@@ -122,22 +145,28 @@ func newDeleteCommand(env *term.Env) *cobra.Command {
 }
 
 func newRedriveCommand(env *term.Env) *cobra.Command {
-	var to string
+	var to, source string
 	var ids []uint
 	cmd := &cobra.Command{
 		Use:     "redrive QUEUE",
 		Short:   "Move dead letters back to their source queues",
-		Example: "  $ flotilla queue redrive mails/dead\n  $ flotilla queue redrive mails/dead --message 17,23",
+		Example: "  $ flotilla queue redrive mails/dead\n  $ flotilla queue redrive mails/dead --message 17,23\n  $ flotilla queue redrive dead --source mails",
 	}
 	cmd.Flags().UintSliceVar(&ids, "message", nil, "move only the messages with these comma-separated `IDs`")
 	cmd.Flags().StringVar(&to, "to", "", "move the messages to this queue instead")
+	cmd.Flags().StringVar(&source, "source", "", "move only the dead letters that came from this queue")
+	config.OnCommandLine(cmd.Flags(), "source")
+	cmd.MarkFlagsMutuallyExclusive("message", "source")
 	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
 		var moved int
 		var err error
-		if cmd.Flags().Changed("message") {
-			moved, err = redriveEach(ctx, ns.Queue(args[0]), ids, to)
-		} else {
-			moved, err = ns.Queue(args[0]).Redrive(ctx, to)
+		switch q := ns.Queue(args[0]); {
+		case cmd.Flags().Changed("message"):
+			moved, err = redriveEach(ctx, q, ids, to)
+		case cmd.Flags().Changed("source"):
+			moved, err = q.RedriveFrom(ctx, source, to)
+		default:
+			moved, err = q.Redrive(ctx, to)
 		}
 		if err == nil || moved > 0 {
 			term.Writef(env.Out, "%d redriven\n", moved)
@@ -160,23 +189,6 @@ func redriveEach(ctx context.Context, q *flotilla.Queue, ids []uint, to string) 
 		}
 	}
 	return moved, failed
-}
-
-func newResumeCommand(env *term.Env) *cobra.Command {
-	var skip bool
-	cmd := &cobra.Command{
-		Use:     "resume QUEUE GROUP",
-		Short:   "Resume a message group that stopped at a failed message",
-		Example: "  $ flotilla queue resume orders customer-7 --skip",
-	}
-	cmd.Flags().BoolVar(&skip, "skip", false, "dead-letter the failed message instead of retrying it")
-	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
-		resumed, err := ns.Queue(args[0]).Resume(ctx, args[1], skip)
-		if err == nil && !resumed {
-			err = env.Println("the group had not stopped")
-		}
-		return err
-	})
 }
 
 func newStatsCommand(env *term.Env) *cobra.Command {

@@ -28,9 +28,10 @@ func NewCommand(env *term.Env) *cobra.Command {
 	cmd := cmdline.Group("queue", "Send and receive messages, and manage queues")
 	cmdline.AddCommands(cmd, "Send and receive messages",
 		newSendCommand(env), newReceiveCommand(env), newConsumeCommand(env), newForwardCommand(env), newAckCommand(env), newNackCommand(env), newExtendCommand(env))
-	cmdline.AddCommands(cmd, "Inspect queues and messages", newListCommand(env), newGetCommand(env), newStatsCommand(env), newPeekCommand(env))
+	cmdline.AddCommands(cmd, "Inspect queues and messages", newListCommand(env), newGetCommand(env), newStatsCommand(env), newGroupsCommand(env), newPeekCommand(env))
 	cmdline.AddCommands(cmd, "Manage messages", newCancelCommand(env), newRescheduleCommand(env), newRedriveCommand(env), newResumeCommand(env))
-	cmdline.AddCommands(cmd, "Manage queues", newSetCommand(env), newPurgeCommand(env), newDeleteCommand(env))
+	cmdline.AddCommands(cmd, "Manage queues",
+		newSetCommand(env), newSetLimitsCommand(env), newPauseCommand(env), newUnpauseCommand(env), newPurgeCommand(env), newDeleteCommand(env))
 	return cmd
 }
 
@@ -114,6 +115,7 @@ func messageJSON(m *flotilla.Message) output.Object {
 		{"dead_deliveries?", m.DeadDeliveries},
 		{"reason?", m.Reason},
 		{"tracked?", m.Tracked},
+		{"attempt_timeout?", m.AttemptTimeout},
 		{"receipt?", m.Receipt},
 	}
 }
@@ -134,6 +136,7 @@ func newNackCommand(env *term.Env) *cobra.Command {
 		Use:   "nack QUEUE RECEIPT...",
 		Short: "Return unprocessed messages to the queue",
 		Example: `  $ flotilla queue nack mails 1f-0-k3v9x2 --delay 5m
+  $ flotilla queue nack mails 1f-0-k3v9x2 --snooze 5m
   $ flotilla queue nack mails 1f-0-k3v9x2 --dead-letter --reason 'unknown address'`,
 	}
 	f := cmd.Flags()
@@ -141,9 +144,18 @@ func newNackCommand(env *term.Env) *cobra.Command {
 	config.OnCommandLine(f, "delay")
 	f.StringVar(&nack.Reason, "reason", "", "failure reason to record with the messages")
 	f.BoolVar(&nack.DeadLetter, "dead-letter", false, "dead-letter the messages instead of redelivering them")
-	cmd.MarkFlagsMutuallyExclusive("delay", "dead-letter")
+	snooze := f.Duration("snooze", 0, "redeliver after this delay, up to 12h, without using an attempt")
+	config.OnCommandLine(f, "snooze")
+	cmd.MarkFlagsMutuallyExclusive("delay", "dead-letter", "snooze")
+	cmd.MarkFlagsMutuallyExclusive("reason", "snooze")
 	return api.NamespaceCommand(env, cmd, func(ctx context.Context, ns *flotilla.Namespace, args []string) error {
-		return forEach(args[1:], func(receipt string) error { return ns.Queue(args[0]).Received(receipt).NackWith(ctx, &nack) })
+		return forEach(args[1:], func(receipt string) error {
+			m := ns.Queue(args[0]).Received(receipt)
+			if f.Changed("snooze") {
+				return m.Snooze(ctx, *snooze)
+			}
+			return m.NackWith(ctx, &nack)
+		})
 	})
 }
 

@@ -97,6 +97,7 @@ var settingHelp = map[string]string{ //nolint:gochecknoglobals // a read-only ta
 	"messages-max":                "maximum number of messages (default: the tenant's limit)",
 	"dedup-window":                "how long a deduplication ID suppresses duplicates (default 5m)",
 	"job-retention":               "track new messages as jobs, and keep finished jobs for this long, from 1m to 30d (default off)",
+	"attempt-timeout":             "time limit per attempt, from 1s to 7d; a longer attempt fails (default unlimited)",
 	"fifo":                        "deliver each group's messages in order, one at a time",
 	"stops":                       "stop a group when one of its messages reaches the delivery limit",
 	"in-flight-max":               "maximum number of in-flight messages across all consumers (default unlimited)",
