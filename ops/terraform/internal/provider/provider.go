@@ -76,6 +76,7 @@ func (flotillaProvider) Resources(context.Context) []func() resource.Resource {
 		newResource[ssoProvider]("sso_provider"),
 		newResource[allowList]("allow_list"),
 		newResource[queue]("queue"),
+		newResource[queueGroupLimits]("queue_group_limits"),
 		newResource[pushTarget]("push_target"),
 		newResource[schedule]("schedule"),
 		newResource[trigger]("trigger"),

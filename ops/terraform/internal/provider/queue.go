@@ -3,8 +3,10 @@ package provider
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 
+	"connectrpc.com/connect"
 	"github.com/hashicorp/terraform-plugin-framework/resource/schema"
 	"github.com/hashicorp/terraform-plugin-framework/types"
 	"google.golang.org/protobuf/proto"
@@ -20,6 +22,7 @@ type queue struct {
 	Visibility               types.String  `tfsdk:"visibility"`
 	Retention                types.String  `tfsdk:"retention"`
 	JobRetention             types.String  `tfsdk:"job_retention"`
+	AttemptTimeout           types.String  `tfsdk:"attempt_timeout"`
 	Delay                    types.String  `tfsdk:"delay"`
 	DedupWindow              types.String  `tfsdk:"dedup_window"`
 	DeliveriesMax            types.Int64   `tfsdk:"deliveries_max"`
@@ -43,13 +46,14 @@ const (
 
 func (*queue) schema() schema.Schema {
 	return schema.Schema{
-		Description: "A queue and its settings. Import ID: `NAMESPACE/NAME`.",
+		Description: "A queue and its settings. An update never ends a pause. Import ID: `NAMESPACE/NAME`.",
 		Attributes: map[string]schema.Attribute{
 			"namespace":                   namespaceArgument(),
 			"name":                        nameArgument("The queue's name."),
 			"visibility":                  durationArgument("The visibility timeout.", visibilityDefault),
 			"retention":                   formatted(durationFormat, nullableArgument("How long to keep a message. By default, forever.")),
 			"job_retention":               formatted(durationFormat, nullableArgument("Tracks new messages as jobs, and keeps a finished job for this long. By default, jobs are not tracked.")),
+			"attempt_timeout":             formatted(durationFormat, nullableArgument("The time limit per attempt, from `1s` to `7d`. By default, there is none.")),
 			"delay":                       durationArgument("The delay between sending and delivery.", "0s"),
 			"dedup_window":                durationArgument("How long deduplication IDs are remembered.", dedupWindowDefault),
 			"deliveries_max":              countArgument("The delivery attempts before a message is dead-lettered. 0 is unlimited.", 0, 0),
@@ -99,6 +103,7 @@ func (q *queue) read(ctx context.Context, c *api.Client) error {
 	readDuration(&q.Visibility, s.GetVisibility(), visibilityDefault)
 	readDuration(&q.Retention, s.GetRetention(), "")
 	readDuration(&q.JobRetention, s.GetJobRetention(), "")
+	readDuration(&q.AttemptTimeout, s.GetAttemptTimeout(), "")
 	readDuration(&q.Delay, s.GetDelay(), "0s")
 	readDuration(&q.DedupWindow, s.GetDedupWindow(), dedupWindowDefault)
 	readRate(&q.DeliveriesPerSecond, s.GetDeliveriesPerSecond())
@@ -122,12 +127,31 @@ func (q *queue) create(ctx context.Context, c *api.Client) error {
 }
 
 func (q *queue) update(ctx context.Context, c *api.Client, prior *queue) error {
-	_, err := c.Queues.SetQueue(ctx, &flotillav1.SetQueueRequest{Namespace: q.Namespace, Queue: q.Name, IfVersion: &prior.Version, Settings: q.settings()})
-	if err != nil {
+	if err := q.checkServer(ctx, c); err != nil {
+		return err
+	}
+	req := &flotillav1.SetQueueRequest{Namespace: q.Namespace, Queue: q.Name, IfVersion: &prior.Version, Settings: q.settings()}
+	fields := req.GetSettings().ProtoReflect().Descriptor().Fields()
+	for i := range fields.Len() { // without the list, the server keeps the newer settings that are unset
+		req.UpdateFields = append(req.UpdateFields, string(fields.Get(i).Name()))
+	}
+	if _, err := c.Queues.SetQueue(ctx, req); err != nil {
 		return err
 	}
 	got, err := q.get(ctx, c)
 	q.Version = got.GetVersion()
+	return err
+}
+
+// checkServer fails if the server would store attempt_timeout without enforcing it. The setting was added together with ListGroups.
+func (q *queue) checkServer(ctx context.Context, c *api.Client) error {
+	if q.AttemptTimeout.IsNull() {
+		return nil
+	}
+	_, err := c.Queues.ListGroups(ctx, &flotillav1.ListGroupsRequest{Namespace: q.Namespace, Queue: q.Name, Limit: 1})
+	if connect.CodeOf(err) == connect.CodeUnimplemented {
+		return errors.New("attempt_timeout: the server does not support a time limit per attempt: upgrade the cluster")
+	}
 	return err
 }
 
@@ -150,6 +174,7 @@ func (q *queue) settings() *flotillav1.QueueSettings {
 		DeliveriesMax: uint32(q.DeliveriesMax.ValueInt64()), DeadLetterQueue: q.DeadLetterQueue.ValueString(), MessagesMax: q.MessagesMax,
 		Fifo: q.FIFO.ValueBool(), Stops: q.Stops, InFlightMax: q.InFlightMax, GroupInFlightMax: q.GroupInFlightMax, JobRetention: durationOf(q.JobRetention),
 		DeliveriesPerSecond: q.DeliveriesPerSecond.ValueFloat64(), GroupDeliveriesPerSecond: q.GroupDeliveriesPerSecond.ValueFloat64(),
+		AttemptTimeout: durationOf(q.AttemptTimeout),
 	}
 }
 
