@@ -112,6 +112,17 @@ printf '{"properties": {"orders_max": {"type": "integer", "maximum": 1000}}}' > 
 		goOn:   map[string]goesOn{"watch=true": {then: "flotilla kv put config/a 1", shows: `"key":"config/a"`}},
 		leaves: map[string]string{"flotilla dev --allow": "the test has already started a node", "...": "it is only a fragment of a command"},
 	},
+	"incidents.md": {
+		has: `flotilla queue set imports --job-retention 1d --deliveries-max 1 --dead-letter-queue dead --visibility 1h
+flotilla queue send imports broken.csv --group acme > number
+flotilla queue nack imports $(flotilla queue receive imports -o json | sed 's/.*"receipt":"\([^"]*\)".*/\1/')
+flotilla queue send imports large.csv --group acme`,
+		names: []string{"imports 17", "imports $(cat number)"},
+		shows: map[string]string{
+			"queue get": "failing over", "largest backlogs": `acme +1 +0`, "--overridden": `2 in flight, 0\.5/s +paused`,
+			"job list": `acme +broken\.csv`, "job get": `arguments +broken\.csv`, "redrive": "1 redriven",
+		},
+	},
 	"jobs.md": {
 		has:   plain,
 		goOn:  map[string]goesOn{"queue consume": {through: "monthly --wait"}},

@@ -52,6 +52,9 @@ class Manual(Case):
         self.client.configs.publish("limits", "orders_max: 1000", content_type="yaml")
         self.run_page("config")
 
+    def test_incidents(self) -> None:
+        self.run_page("incidents")
+
     def test_jobs(self) -> None:
         self.run_page("jobs")
 
