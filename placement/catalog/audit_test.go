@@ -116,6 +116,42 @@ func TestAuditDetailsAreShort(t *testing.T) {
 	require.Regexp(t, ", and 4[0-9] more, expires 2027-01-15T09:00:00Z$", lastDetail(t, c))
 }
 
+func TestAuditLogNamesAPIKeys(t *testing.T) {
+	t.Parallel()
+	c, clock := newTimed(t)
+	newTimedTenant(t, c, "acme")
+	reads := tenancy.Permissions{{Actions: tenancy.ActionRead}}
+	logs := func(want string, err error) {
+		t.Helper()
+		require.NoError(t, err)
+		require.Equal(t, want, lastDetail(t, c))
+		clock.move(time.Millisecond)
+	}
+	clock.move(time.Millisecond)
+	_, err := c.CreateAPIKey(t.Context(), tenants.APIKey{ID: "k", Tenant: "acme", Description: "billing", Permissions: reads})
+	logs(`API key "billing" created: allows read in every namespace`, err)
+	_, err = c.UpdateAPIKey(t.Context(), "acme", &flotillav1.UpdateAPIKeyRequest{Id: "k", Description: new("a\"b\n")})
+	logs(`API key "billing" description set to "a\"b\n"`, err)
+	logs(`API key "a\"b\n" revoked`, c.RevokeAPIKey(t.Context(), "acme", "k"))
+	_, err = c.CreateAPIKey(t.Context(), tenants.APIKey{ID: "long", Tenant: "acme", Description: strings.Repeat("\x00", 256), Permissions: reads})
+	logs(`API key "`+strings.Repeat(`\x00`, 61)+`..." created: allows read in every namespace`, err)
+}
+
+func TestAuditLogListsLimitOverrides(t *testing.T) {
+	t.Parallel()
+	c, clock := newTimed(t)
+	newTimedTenant(t, c, "acme")
+	for _, test := range []struct {
+		own  *flotillav1.Limits
+		want string
+	}{{nil, "none"}, {&flotillav1.Limits{KeysMax: 7, LeasesMax: 3}, "leases_max=3 keys_max=7"}} {
+		clock.move(time.Millisecond)
+		_, err := c.SetTenantLimits(t.Context(), "acme", tenants.LimitsUpdate{Own: test.own, Weight: new(uint32(2))})
+		require.NoError(t, err)
+		require.Contains(t, lastDetail(t, c), ", limit overrides: "+test.want+", weight 2")
+	}
+}
+
 // An API key that has all permissions is logged as unrestricted. It does not matter how those permissions were specified.
 func TestAuditLogDescribesAPIKeyPermissions(t *testing.T) {
 	t.Parallel()

@@ -11,8 +11,10 @@ import (
 )
 
 const (
-	// keyUseEvery is the minimum time between records for a key.
-	keyUseEvery = 10 * time.Minute
+	// The time between two records for a key is keyUseEveryPerKey for each key that the node has seen, within these bounds. A node
+	// with many keys therefore does not flood the system shard.
+	keyUseEveryMin, keyUseEveryMax = time.Minute, 10 * time.Minute
+	keyUseEveryPerKey              = 60 * time.Millisecond
 	// keysNotedMax limits the cache of recorded keys. An evicted key is just recorded more often.
 	keysNotedMax = 100_000
 	// keyUsesWaiting limits the pending records. A dropped record is retried on the key's next use.
@@ -53,7 +55,8 @@ func (u *KeyUses) note(id string) {
 	now := u.now()
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if at, ok := u.noted.Get(id); ok && now.Sub(at) < keyUseEvery {
+	every := min(max(time.Duration(u.noted.Len())*keyUseEveryPerKey, keyUseEveryMin), keyUseEveryMax)
+	if at, ok := u.noted.Get(id); ok && now.Sub(at) < every {
 		return
 	}
 	if len(u.waiting) < keyUsesWaiting {

@@ -26,7 +26,8 @@ func (l *ledger) NoteKeyUses(_ context.Context, ids []string, _ time.Time) error
 	return nil
 }
 
-// TestAPIKeyUseIsRecordedPeriodically checks that a key's use is recorded at most every ten minutes, and that failed writes are retried.
+// TestAPIKeyUseIsRecordedPeriodically checks that a key's use is recorded once a minute, or less often on a node with many
+// keys, and that failed writes are retried.
 func TestAPIKeyUseIsRecordedPeriodically(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -45,7 +46,7 @@ func TestAPIKeyUseIsRecordedPeriodically(t *testing.T) {
 		uses.note("b")
 		pass(6 * time.Second)
 		require.Equal(t, [][]string{{"a", "b"}}, kept.writes)
-		pass(9 * time.Minute)
+		pass(40 * time.Second)
 		uses.note("a")
 		pass(6 * time.Second)
 		require.Len(t, kept.writes, 1)
@@ -72,6 +73,15 @@ func TestAPIKeyUseIsRecordedPeriodically(t *testing.T) {
 		uses.note(fmt.Sprint(keyUsesWaiting + 1))
 		pass(6 * time.Second)
 		require.Equal(t, []string{fmt.Sprint(keyUsesWaiting + 1)}, kept.writes[len(kept.writes)-1], "a key that was dropped from the full buffer is recorded at its next use")
+
+		kept.writes = nil
+		pass(9 * time.Minute)
+		uses.note("0")
+		pass(time.Minute)
+		require.Empty(t, kept.writes, "a node with many keys records each less often")
+		uses.note("0")
+		pass(6 * time.Second)
+		require.Equal(t, [][]string{{"0"}}, kept.writes)
 		stop()
 		require.NoError(t, <-ended)
 	})

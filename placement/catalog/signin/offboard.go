@@ -63,8 +63,10 @@ func (c *Providers) Offboard(ctx context.Context, tenant tenancy.TenantID, perso
 // holdings are the IDs of a person's credentials, with the records that revoking them changes.
 type holdings struct {
 	sessions, keys, issuers []string
-	owner                   store.Record[*internalv1.TenantRecord]
-	trusted                 store.Record[*internalv1.IssuersRecord]
+	// keyNames has the audit log's name for each key ID.
+	keyNames map[string]string
+	owner    store.Record[*internalv1.TenantRecord]
+	trusted  store.Record[*internalv1.IssuersRecord]
 }
 
 func (c *Providers) holdingsOf(ctx context.Context, tenant tenancy.TenantID, person string) (h holdings, err error) {
@@ -88,7 +90,7 @@ func (c *Providers) holdingsOf(ctx context.Context, tenant tenancy.TenantID, per
 			h.sessions = append(h.sessions, s.ID)
 		}
 	}
-	if h.keys, err = c.keysOf(ctx, tenant, person); err != nil {
+	if h.keys, h.keyNames, err = c.keysOf(ctx, tenant, person); err != nil {
 		return h, err
 	}
 	if p, ok := tenancy.FromContext(ctx); ok && (slices.Contains(h.sessions, p.Session) || slices.Contains(h.keys, p.KeyID) || slices.Contains(h.issuers, p.Issuer)) {
@@ -98,16 +100,18 @@ func (c *Providers) holdingsOf(ctx context.Context, tenant tenancy.TenantID, per
 }
 
 // keysOf lists a person's keys, newest first, because an older key may be the only link between them and a newer one.
-func (c *Providers) keysOf(ctx context.Context, tenant tenancy.TenantID, person string) (ids []string, err error) {
+func (c *Providers) keysOf(ctx context.Context, tenant tenancy.TenantID, person string) (ids []string, names map[string]string, err error) {
 	keys, err := c.credentials.ListAPIKeys(ctx, tenant)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
+	names = map[string]string{}
 	slices.SortStableFunc(keys, func(a, b *tenants.APIKey) int { return b.CreateTime.Compare(a.CreateTime) })
 	var losesAdmin, keepsAdmin bool
 	for _, key := range keys {
 		if strings.EqualFold(key.Person, person) {
 			ids, losesAdmin = append(ids, key.ID), losesAdmin || key.IsPermanentAdmin()
+			names[key.ID] = key.AuditName()
 		} else {
 			keepsAdmin = keepsAdmin || key.IsPermanentAdmin()
 		}
@@ -115,9 +119,9 @@ func (c *Providers) keysOf(ctx context.Context, tenant tenancy.TenantID, person 
 	if losesAdmin && !keepsAdmin {
 		last := *tenants.ErrLastAPIKey
 		last.Message = "this person has the tenant's last API key that has admin permission and does not expire"
-		return nil, &last
+		return nil, nil, &last
 	}
-	return ids, nil
+	return ids, names, nil
 }
 
 func (c *Providers) revokeHoldings(ctx context.Context, tenant tenancy.TenantID, person string, h holdings) error {
@@ -127,7 +131,7 @@ func (c *Providers) revokeHoldings(ctx context.Context, tenant tenancy.TenantID,
 	t.Replace(store.TenantKey(tenant), h.owner.Revision, h.owner.Message)
 	for _, id := range h.keys {
 		tenants.RemoveAPIKey(&t, tenant, id, c.clock.Now())
-		c.audit.Add(ctx, &t, of, id, "API key revoked "+why)
+		c.audit.Add(ctx, &t, of, id, h.keyNames[id]+" revoked "+why)
 	}
 	for _, name := range h.issuers {
 		tenants.RemoveIssuer(h.trusted.Message, name)

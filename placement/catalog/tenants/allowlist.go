@@ -68,7 +68,7 @@ func (c *Credentials) setKeyAllowList(ctx context.Context, tenant tenancy.Tenant
 		}
 		before := owned.message.GetAllowList()
 		owned.message.AllowList = list.Ranges()
-		return describeListChange("API key", before, list.Ranges()), checkVersion("the allow-list", ifVersion, ListVersion(before))
+		return describeListChange(owned.key.AuditName(), before, list.Ranges()), checkVersion("the allow-list", ifVersion, ListVersion(before))
 	})
 	return err
 }

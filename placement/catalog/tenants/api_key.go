@@ -76,6 +76,17 @@ func (k *APIKey) IsPermanentAdmin() bool {
 	return k.Expire.IsZero() && k.Limits == nil && k.Permissions.Allow(tenancy.ActionAdmin, "", tenancy.AllKeys())
 }
 
+// auditNameBytesMax keeps a long description from pushing a key's permissions out of an audit log entry.
+const auditNameBytesMax = 64
+
+// AuditName names the key in the audit log, which outlasts the key and its description.
+func (k *APIKey) AuditName() string {
+	if k.Description == "" {
+		return "API key"
+	}
+	return fmt.Sprintf("API key %q", audit.Truncate(k.Description, auditNameBytesMax))
+}
+
 // origin returns the ID of the first key in the key's chain of rotations.
 func (k *APIKey) origin() string { return cmp.Or(k.Origin, k.ID) }
 
@@ -130,7 +141,7 @@ func (c *Credentials) CreateAPIKey(ctx context.Context, key APIKey) (APIKey, err
 		if err != nil {
 			return err
 		}
-		return c.audit.Commit(ctx, &t, of, key.ID, "API key created: "+describeKey(&key))
+		return c.audit.Commit(ctx, &t, of, key.ID, key.AuditName()+" created: "+describeKey(&key))
 	})
 	return key, err
 }
@@ -241,7 +252,7 @@ func (c *Credentials) revokeAPIKey(ctx context.Context, tenant tenancy.TenantID,
 	t.Replace(store.TenantKey(tenant), owned.owner.Revision, owned.owner.Message)
 	t.Expect(store.APIKeyKey(id), owned.revision)
 	RemoveAPIKey(&t, tenant, id, c.clock.Now())
-	return c.audit.Commit(ctx, &t, rules.RefOf(tenant, owned.owner.Message), id, "API key revoked")
+	return c.audit.Commit(ctx, &t, rules.RefOf(tenant, owned.owner.Message), id, owned.key.AuditName()+" revoked")
 }
 
 // ownedKey has the current records of a key and its tenant.
@@ -275,13 +286,14 @@ func (c *Credentials) UpdateAPIKey(ctx context.Context, tenant tenancy.TenantID,
 	return c.alterAPIKey(ctx, tenant, req.GetId(), func(owned *ownedKey) (details []string, err error) {
 		if req.Description != nil && req.GetDescription() != owned.key.Description {
 			owned.message.Description = req.GetDescription()
-			details = append(details, fmt.Sprintf("API key description set to %q", req.GetDescription()))
+			details = append(details, fmt.Sprintf("%s description set to %q", owned.key.AuditName(), req.GetDescription()))
 		}
 		limits := owned.key.Limits.With(owned.key.origin(), req.GetLimits())
 		if proto.Equal(limits.Proto(), owned.key.Limits.Proto()) {
 			return details, nil
 		}
-		return append(details, fmt.Sprintf("API key limits changed from %s to %s", owned.key.Limits, limits)), c.setKeyLimits(ctx, owned, limits)
+		details = append(details, fmt.Sprintf("%s limits changed from %s to %s", owned.key.AuditName(), owned.key.Limits, limits))
+		return details, c.setKeyLimits(ctx, owned, limits)
 	})
 }
 
@@ -364,9 +376,9 @@ func (c *Credentials) RotateAPIKey(ctx context.Context, id string, next APIKey, 
 		}
 		owned.message.ReplacedBy = next.ID
 		t.Replace(store.APIKeyKey(id), owned.revision, owned.message)
-		c.audit.Add(ctx, &t, of, id, fmt.Sprintf("API key expires %s, replaced by %s, which %s",
+		c.audit.Add(ctx, &t, of, id, fmt.Sprintf("%s expires %s, replaced by %s, which %s", owned.key.AuditName(),
 			rules.TimeOf(owned.message.GetExpireTimeMs()).UTC().Format(time.RFC3339), next.ID, describeKey(&next)))
-		c.audit.Add(ctx, &t, of, next.ID, fmt.Sprintf("API key created by rotating %s: %s", id, describeKey(&next)))
+		c.audit.Add(ctx, &t, of, next.ID, fmt.Sprintf("%s created by rotating %s: %s", next.AuditName(), id, describeKey(&next)))
 		if err := c.store.Commit(ctx, &t); err != nil {
 			return err
 		}

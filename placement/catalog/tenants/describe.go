@@ -1,13 +1,13 @@
 package tenants
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
-
-	"google.golang.org/protobuf/encoding/prototext"
 
 	"github.com/flotillakv/flotilla/placement/catalog/audit"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
@@ -127,5 +127,12 @@ func describeIssuer(issuer *flotillav1.Issuer, keepsNamespaces bool) (details []
 
 // limitsText formats limits for the audit log.
 func limitsText(l *flotillav1.Limits) string {
-	return prototext.MarshalOptions{}.Format(l)
+	var set []string
+	fields := l.ProtoReflect().Descriptor().Fields()
+	for i := range fields.Len() {
+		if field := fields.Get(i); l.ProtoReflect().Has(field) {
+			set = append(set, fmt.Sprintf("%s=%s", field.Name(), l.ProtoReflect().Get(field)))
+		}
+	}
+	return cmp.Or(strings.Join(set, " "), "none")
 }

@@ -183,7 +183,7 @@ func (c *Registry) SetTenantLimits(ctx context.Context, id tenancy.TenantID, set
 		if set.Weight != nil {
 			r.Weight = *set.Weight
 		}
-		return fmt.Sprintf("plan %s, limit overrides {%s}, weight %d",
+		return fmt.Sprintf("plan %s, limit overrides: %s, weight %d",
 			cmp.Or(r.GetPlan(), tenancy.PlanUnlimited), limitsText(r.GetLimits()), max(r.GetWeight(), 1)), nil
 	})
 }
