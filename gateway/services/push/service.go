@@ -84,7 +84,11 @@ func (s service) ListPushTargets(ctx context.Context, req *flotillav1.ListPushTa
 
 // DeletePushTarget implements flotillav1connect.PushServiceHandler.
 func (s service) DeletePushTarget(ctx context.Context, req *flotillav1.DeletePushTargetRequest) (*flotillav1.DeletePushTargetResponse, error) {
-	response, err := s.change(ctx, req, internalv1.PushChange_PUSH_CHANGE_DELETE)
+	ctx, c, err := s.beginChange(ctx, req, internalv1.PushChange_PUSH_CHANGE_DELETE)
+	if err != nil {
+		return nil, err
+	}
+	response, err := c.apply(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -93,7 +97,12 @@ func (s service) DeletePushTarget(ctx context.Context, req *flotillav1.DeletePus
 
 // PausePushTarget implements flotillav1connect.PushServiceHandler.
 func (s service) PausePushTarget(ctx context.Context, req *flotillav1.PausePushTargetRequest) (*flotillav1.PausePushTargetResponse, error) {
-	response, err := s.change(ctx, req, internalv1.PushChange_PUSH_CHANGE_PAUSE)
+	ctx, c, err := s.beginChange(ctx, req, internalv1.PushChange_PUSH_CHANGE_PAUSE)
+	if err != nil {
+		return nil, err
+	}
+	c.operation.IfVersion = req.IfVersion
+	response, err := c.apply(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -109,6 +118,7 @@ func (s service) ResumePushTarget(ctx context.Context, req *flotillav1.ResumePus
 	if err := intercept.ConfirmSession(ctx); err != nil {
 		return nil, err
 	}
+	c.operation.IfVersion = req.IfVersion
 	response, err := c.apply(ctx)
 	if err != nil {
 		return nil, err
@@ -134,13 +144,4 @@ func (s service) RotatePushSecret(ctx context.Context, req *flotillav1.RotatePus
 		return nil, err
 	}
 	return &flotillav1.RotatePushSecretResponse{Target: target, SigningSecret: secret}, nil
-}
-
-// change applies a change that has no arguments.
-func (s service) change(ctx context.Context, req queueRequest, kind internalv1.PushChange) (*internalv1.ChangePushResponse, error) {
-	ctx, c, err := s.beginChange(ctx, req, kind)
-	if err != nil {
-		return nil, err
-	}
-	return c.apply(ctx)
 }

@@ -35,6 +35,7 @@ func (s service) TestPushTarget(ctx context.Context, req *flotillav1.TestPushTar
 	if err := queue.CheckMessage(req.GetQueue(), &flotillav1.NewMessage{Body: req.GetBody(), Attributes: req.GetAttributes()}); err != nil {
 		return nil, err
 	}
+	c.operation.IfVersion = req.IfVersion
 	found, err := c.apply(ctx)
 	if err != nil {
 		return nil, err

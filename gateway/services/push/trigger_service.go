@@ -74,19 +74,21 @@ func (s triggerService) ListTriggers(ctx context.Context, req *flotillav1.ListTr
 
 // DeleteTrigger implements flotillav1connect.TriggerServiceHandler.
 func (s triggerService) DeleteTrigger(ctx context.Context, req *flotillav1.DeleteTriggerRequest) (*flotillav1.DeleteTriggerResponse, error) {
-	_, deleted, err := s.change(ctx, req, &internalv1.ChangeTriggerRequest{Change: internalv1.TriggerChange_TRIGGER_CHANGE_DELETE})
+	_, deleted, err := s.change(ctx, req, &internalv1.ChangeTriggerRequest{Change: internalv1.TriggerChange_TRIGGER_CHANGE_DELETE, IfVersion: req.IfVersion})
 	return &flotillav1.DeleteTriggerResponse{Deleted: deleted}, err
 }
 
 // PauseTrigger implements flotillav1connect.TriggerServiceHandler.
 func (s triggerService) PauseTrigger(ctx context.Context, req *flotillav1.PauseTriggerRequest) (*flotillav1.PauseTriggerResponse, error) {
-	t, _, err := s.change(ctx, req, &internalv1.ChangeTriggerRequest{Change: internalv1.TriggerChange_TRIGGER_CHANGE_PAUSE})
+	t, _, err := s.change(ctx, req, &internalv1.ChangeTriggerRequest{Change: internalv1.TriggerChange_TRIGGER_CHANGE_PAUSE, IfVersion: req.IfVersion})
 	return &flotillav1.PauseTriggerResponse{Trigger: t}, err
 }
 
 // ResumeTrigger implements flotillav1connect.TriggerServiceHandler.
 func (s triggerService) ResumeTrigger(ctx context.Context, req *flotillav1.ResumeTriggerRequest) (*flotillav1.ResumeTriggerResponse, error) {
-	t, _, err := s.change(ctx, req, &internalv1.ChangeTriggerRequest{Change: internalv1.TriggerChange_TRIGGER_CHANGE_RESUME, AcceptGap: req.GetAcceptGap()})
+	t, _, err := s.change(ctx, req, &internalv1.ChangeTriggerRequest{
+		Change: internalv1.TriggerChange_TRIGGER_CHANGE_RESUME, AcceptGap: req.GetAcceptGap(), IfVersion: req.IfVersion,
+	})
 	return &flotillav1.ResumeTriggerResponse{Trigger: t}, err
 }
 

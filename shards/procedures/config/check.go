@@ -70,6 +70,7 @@ func checkPublish(req *flotillav1.PublishConfigRequest) error {
 		checkMeaning(req),
 		checkComment(req.GetComment()),
 		checkRollout(req.GetRollout()),
+		checkLabels("if_rollout.labels", req.GetIfRollout().GetLabels()),
 		procedure.Require(!req.GetPromote() || req.GetRollout() == nil, "promote", "cannot be combined with a rollout"),
 	)
 }
@@ -107,6 +108,7 @@ func checkSetRollout(req *flotillav1.SetRolloutRequest) error {
 		checkNamed(req),
 		procedure.Require(req.GetRollout().GetVersion() != 0, "rollout.version", "must be the version that is being rolled out"),
 		checkRollout(req.GetRollout()),
+		checkLabels("if_rollout.labels", req.GetIfRollout().GetLabels()),
 	)
 }
 

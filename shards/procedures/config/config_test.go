@@ -269,6 +269,37 @@ func TestReplacingARolloutKeepsItsTargetClients(t *testing.T) {
 	}
 }
 
+func TestIfRolloutRejectsAChangedAudience(t *testing.T) {
+	t.Parallel()
+	canary := map[string]string{"ring": "canary"}
+	active := &flotillav1.Rollout{Version: 2, Percent: new(10.0), Labels: canary}
+	for name, change := range map[string]func(*flotillav1.Rollout) proto.Message{
+		"publish": func(seen *flotillav1.Rollout) proto.Message {
+			return &flotillav1.PublishConfigRequest{Name: "limits", Body: []byte("3"), ReplacesRollout: 2, Promote: true, IfRollout: seen}
+		},
+		"set rollout": func(seen *flotillav1.Rollout) proto.Message {
+			return &flotillav1.SetRolloutRequest{Name: "limits", Rollout: &flotillav1.Rollout{Version: 2}, IfRollout: seen}
+		},
+	} {
+		n := proceduretest.New(config.ID)
+		publish(t, n, &flotillav1.PublishConfigRequest{Body: []byte("1")})
+		publish(t, n, &flotillav1.PublishConfigRequest{Body: []byte("2"), Rollout: proto.CloneOf(active)})
+		for _, seen := range []*flotillav1.Rollout{
+			{Version: 1, Percent: new(10.0), Labels: canary},
+			{Version: 2, Percent: new(20.0), Labels: canary},
+			{Version: 2, Labels: canary},
+			{Version: 2, Percent: new(10.0)},
+		} {
+			_, err := do(t, n, change(seen))
+			require.ErrorIs(t, err, config.ErrRollout, "%s: %v", name, seen)
+			require.True(t, proto.Equal(active, get(t, n, 0).GetRollout()), name)
+		}
+		_, err := do(t, n, change(active))
+		require.NoError(t, err, name)
+		require.Greater(t, servedTo(t, n, "", nil), uint64(1), name)
+	}
+}
+
 func TestPublishingReturnsWarnings(t *testing.T) {
 	t.Parallel()
 	for level, want := range map[uint32]int{9: 0, 10: 1} {

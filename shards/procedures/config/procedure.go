@@ -22,6 +22,8 @@ func Procedure() *procedure.Procedure {
 	publishing.Fill, publishing.Ask, publishing.Preflight = fill, askSchema, preflightPublish
 	rollingBack := declare(2, publishes, checkRollback)
 	rollingBack.Fill, rollingBack.Ask, rollingBack.Preflight, rollingBack.Reveals = fillRollback, askVersion, preflightRollback, revealedVersion
+	rollingOut := declare(3, publishes, checkSetRollout)
+	publishing.LevelOf, rollingOut.LevelOf = levelOfCondition, levelOfCondition
 	return &procedure.Procedure{
 		ID:     ID,
 		IsMark: func(key []byte) bool { return len(key) == 1 && key[0] == deletedRow },
@@ -29,7 +31,7 @@ func Procedure() *procedure.Procedure {
 		Ops: []*procedure.Op{
 			procedure.Write(publishing, publish),
 			procedure.Write(rollingBack, rollback),
-			procedure.Write(declare(3, publishes, checkSetRollout), setRollout),
+			procedure.Write(rollingOut, setRollout),
 			procedure.Write(declare(4, publishes, checkEndRollout).FreeingSpace(), endRollout),
 			procedure.Write(declare(5, publishes, checkNamed[*flotillav1.DeleteConfigRequest]).FreeingSpace(), remove),
 			procedure.Read(declare(6, reads, checkNamed[*flotillav1.GetConfigRequest]), get),

@@ -38,7 +38,7 @@ func (d *doc) signal() {
 
 func publish(tx procedure.Tx, req *flotillav1.PublishConfigRequest) (*flotillav1.PublishConfigResponse, error) {
 	d := open(tx, req.GetName())
-	if err := d.expect(req.ExpectedVersion, req.GetReplacesRollout()); err != nil {
+	if err := cmp.Or(d.expect(req.ExpectedVersion, req.GetReplacesRollout()), d.requireAudience(req.GetIfRollout())); err != nil {
 		return nil, err
 	}
 	if req.Schema != nil {

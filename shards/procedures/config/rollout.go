@@ -3,10 +3,12 @@ package config
 import (
 	"crypto/sha256"
 	"encoding/binary"
+	"maps"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
 	flotillav1 "github.com/flotillakv/flotilla/proto/gen/flotilla/v1"
 	"github.com/flotillakv/flotilla/shards/procedure"
+	"github.com/flotillakv/flotilla/tenancy/refusal"
 )
 
 // Served returns the version that is served to a client, and that version's serial number. Both are 0 if no version is served.
@@ -43,6 +45,9 @@ func setRollout(tx procedure.Tx, req *flotillav1.SetRolloutRequest) (*flotillav1
 	if err != nil {
 		return nil, err
 	}
+	if err := d.requireAudience(req.GetIfRollout()); err != nil {
+		return nil, err
+	}
 	d.Rollout.Rollout = req.GetRollout()
 	d.save()
 	return &flotillav1.SetRolloutResponse{}, nil
@@ -64,6 +69,34 @@ func endRollout(tx procedure.Tx, req *flotillav1.EndRolloutRequest) (*flotillav1
 	d.forgetOld(former)
 	d.save()
 	return &flotillav1.EndRolloutResponse{}, nil
+}
+
+const levelRolloutConditions = 13
+
+func levelOfCondition[R interface{ GetIfRollout() *flotillav1.Rollout }](req R) uint32 {
+	if req.GetIfRollout() != nil {
+		return levelRolloutConditions
+	}
+	return 0
+}
+
+// requireAudience returns ErrRollout unless the expected rollout is nil, or is active with the same percentage and labels.
+func (d *doc) requireAudience(expected *flotillav1.Rollout) error {
+	if expected == nil || predatesRolloutConditions(d.tx) {
+		return nil
+	}
+	is := d.GetRollout().GetRollout()
+	if is.GetVersion() != expected.GetVersion() || percentOf(is) != percentOf(expected) || !maps.Equal(is.GetLabels(), expected.GetLabels()) {
+		return ErrRollout.With(refusal.Metadata{"version": is.GetVersion()})
+	}
+	return nil
+}
+
+func percentOf(r *flotillav1.Rollout) float64 {
+	if r == nil || r.Percent == nil {
+		return 100
+	}
+	return r.GetPercent()
 }
 
 // openInRollout opens a document, and fails unless the given version is being rolled out.

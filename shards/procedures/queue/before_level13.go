@@ -11,6 +11,9 @@ func predatesCanceledDeadLetters(tx procedure.Tx) bool { return tx.Level() < 13 
 // predatesResumeByNewOwner reports whether setting a push target keeps a pause that a revoked credential caused.
 func predatesResumeByNewOwner(tx procedure.Tx) bool { return tx.Level() < 13 }
 
+// predatesConditionalPushChanges reports whether only setting and resuming a push target compare its version.
+func predatesConditionalPushChanges(tx procedure.Tx) bool { return tx.Level() < 13 }
+
 // predatesReadyTimes reports whether a message's age starts when it is sent, and so includes its delay.
 func predatesReadyTimes(tx procedure.Tx) bool { return tx.Level() < 13 }
 

@@ -96,6 +96,8 @@ func changePush(tx procedure.Tx, req *internalv1.ChangePushRequest) (*internalv1
 		}
 	case target == nil:
 		return nil, ErrPushTargetNotFound
+	case req.IfVersion != nil && req.GetIfVersion() != target.GetVersion() && !predatesConditionalPushChanges(tx):
+		return nil, errTargetVersion.With(refusal.Metadata{"version": target.GetVersion()})
 	case change == internalv1.PushChange_PUSH_CHANGE_PAUSE:
 		q.pause(flotillav1.PushPauseReason_PUSH_PAUSE_REASON_REQUESTED)
 	case target.GetOwner().GetSecretScope() != caller.GetSecretScope():

@@ -253,6 +253,24 @@ func TestResumingAPushTargetWithAStaleVersionIsRejected(t *testing.T) {
 	require.Equal(t, flotillav1.PushPauseReason_PUSH_PAUSE_REASON_REQUESTED, read().GetStatus().GetPaused())
 }
 
+func TestPausingOrTestingAPushTargetWithAStaleVersionIsRejected(t *testing.T) {
+	t.Parallel()
+	for _, change := range []internalv1.PushChange{internalv1.PushChange_PUSH_CHANGE_PAUSE, internalv1.PushChange_PUSH_CHANGE_TEST} {
+		n := withTarget(t, nil)
+		read := func() *internalv1.PushView {
+			return do[*internalv1.PushView](n, &internalv1.ReadPushRequest{Queue: "q"})
+		}
+		stale := read().GetRecord().GetVersion()
+		n.changeTarget(internalv1.PushChange_PUSH_CHANGE_RESUME)
+		request := &internalv1.ChangePushRequest{Queue: "q", Change: change, IfVersion: &stale, Record: read().GetRecord()}
+		_, err := n.Do(n.t, request)
+		require.Error(t, err, change)
+		require.Zero(t, read().GetStatus().GetPaused(), change)
+		request.IfVersion = new(read().GetRecord().GetVersion())
+		do[*internalv1.ChangePushResponse](n, request)
+	}
+}
+
 func TestReencryptingAPushTargetChangesOnlyItsSecrets(t *testing.T) {
 	t.Parallel()
 	n := withTarget(t, nil)

@@ -760,7 +760,8 @@ type ChangePushRequest struct {
 	Generated bool `protobuf:"varint,7,opt,name=generated,proto3" json:"generated,omitempty"`
 	// See flotilla.v1.SetPushTargetRequest.
 	KeepSecretHeaders bool `protobuf:"varint,8,opt,name=keep_secret_headers,json=keepSecretHeaders,proto3" json:"keep_secret_headers,omitempty"`
-	// See flotilla.v1.SetPushTargetRequest. From feature level 11 on, it also applies to resuming.
+	// See flotilla.v1.SetPushTargetRequest. From feature level 11 on, it also applies to resuming,
+	// and from level 13 on to pausing and testing.
 	IfVersion *uint64 `protobuf:"varint,9,opt,name=if_version,json=ifVersion,proto3,oneof" json:"if_version,omitempty"`
 	// See flotilla.v1.SetPushTargetRequest.
 	Paused bool `protobuf:"varint,10,opt,name=paused,proto3" json:"paused,omitempty"`

@@ -515,6 +515,9 @@ type PublishConfigRequest struct {
 	Promote bool `protobuf:"varint,15,opt,name=promote,proto3" json:"promote,omitempty"`
 	// If set, the request is rejected unless this lock is still held.
 	Fence *Fence `protobuf:"bytes,11,opt,name=fence,proto3" json:"fence,omitempty"`
+	// If set, the request fails with ROLLOUT_DIFFERS unless the active rollout has this version,
+	// percentage and labels.
+	IfRollout *Rollout `protobuf:"bytes,17,opt,name=if_rollout,json=ifRollout,proto3" json:"if_rollout,omitempty"`
 	// Set by the server: the body converted to JSON.
 	Json []byte `protobuf:"bytes,12,opt,name=json,proto3" json:"json,omitempty"`
 	// Set by the server: the publishing credential.
@@ -637,6 +640,13 @@ func (x *PublishConfigRequest) GetPromote() bool {
 func (x *PublishConfigRequest) GetFence() *Fence {
 	if x != nil {
 		return x.Fence
+	}
+	return nil
+}
+
+func (x *PublishConfigRequest) GetIfRollout() *Rollout {
+	if x != nil {
+		return x.IfRollout
 	}
 	return nil
 }
@@ -2267,7 +2277,10 @@ type SetRolloutRequest struct {
 	// one being rolled out.
 	Rollout *Rollout `protobuf:"bytes,4,opt,name=rollout,proto3" json:"rollout,omitempty"`
 	// If set, the request is rejected unless this lock is still held.
-	Fence         *Fence `protobuf:"bytes,5,opt,name=fence,proto3" json:"fence,omitempty"`
+	Fence *Fence `protobuf:"bytes,5,opt,name=fence,proto3" json:"fence,omitempty"`
+	// If set, the request fails with ROLLOUT_DIFFERS unless the active rollout has this version,
+	// percentage and labels.
+	IfRollout     *Rollout `protobuf:"bytes,6,opt,name=if_rollout,json=ifRollout,proto3" json:"if_rollout,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2333,6 +2346,13 @@ func (x *SetRolloutRequest) GetRollout() *Rollout {
 func (x *SetRolloutRequest) GetFence() *Fence {
 	if x != nil {
 		return x.Fence
+	}
+	return nil
+}
+
+func (x *SetRolloutRequest) GetIfRollout() *Rollout {
+	if x != nil {
+		return x.IfRollout
 	}
 	return nil
 }
@@ -2663,7 +2683,7 @@ const file_flotilla_v1_config_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\n" +
 	"\n" +
-	"\b_percent\"\xb3\x04\n" +
+	"\b_percent\"\xe8\x04\n" +
 	"\x14PublishConfigRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1d\n" +
 	"\n" +
@@ -2678,7 +2698,9 @@ const file_flotilla_v1_config_proto_rawDesc = "" +
 	"\x10replaces_rollout\x18\n" +
 	" \x01(\x04R\x0freplacesRollout\x12\x18\n" +
 	"\apromote\x18\x0f \x01(\bR\apromote\x12(\n" +
-	"\x05fence\x18\v \x01(\v2\x12.flotilla.v1.FenceR\x05fence\x12\x12\n" +
+	"\x05fence\x18\v \x01(\v2\x12.flotilla.v1.FenceR\x05fence\x123\n" +
+	"\n" +
+	"if_rollout\x18\x11 \x01(\v2\x14.flotilla.v1.RolloutR\tifRollout\x12\x12\n" +
 	"\x04json\x18\f \x01(\fR\x04json\x12\x16\n" +
 	"\x06author\x18\r \x01(\tR\x06author\x12%\n" +
 	"\x0echecked_schema\x18\x0e \x01(\x04R\rcheckedSchema\x12\x1a\n" +
@@ -2816,14 +2838,16 @@ const file_flotilla_v1_config_proto_rawDesc = "" +
 	" \x01(\x04R\rcheckedSchemaB\x13\n" +
 	"\x11_expected_version\"2\n" +
 	"\x16RollbackConfigResponse\x12\x18\n" +
-	"\aversion\x18\x01 \x01(\x04R\aversion\"\xbe\x01\n" +
+	"\aversion\x18\x01 \x01(\x04R\aversion\"\xf3\x01\n" +
 	"\x11SetRolloutRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x02 \x01(\tR\trequestId\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12.\n" +
 	"\arollout\x18\x04 \x01(\v2\x14.flotilla.v1.RolloutR\arollout\x12(\n" +
-	"\x05fence\x18\x05 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\"\x14\n" +
+	"\x05fence\x18\x05 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\x123\n" +
+	"\n" +
+	"if_rollout\x18\x06 \x01(\v2\x14.flotilla.v1.RolloutR\tifRollout\"\x14\n" +
 	"\x12SetRolloutResponse\"\xc2\x01\n" +
 	"\x11EndRolloutRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1d\n" +
@@ -2930,57 +2954,59 @@ var file_flotilla_v1_config_proto_depIdxs = []int32{
 	33, // 4: flotilla.v1.Rollout.labels:type_name -> flotilla.v1.Rollout.LabelsEntry
 	5,  // 5: flotilla.v1.PublishConfigRequest.rollout:type_name -> flotilla.v1.Rollout
 	38, // 6: flotilla.v1.PublishConfigRequest.fence:type_name -> flotilla.v1.Fence
-	1,  // 7: flotilla.v1.GetConfigResponse.document:type_name -> flotilla.v1.ConfigDocument
-	5,  // 8: flotilla.v1.GetConfigResponse.rollout:type_name -> flotilla.v1.Rollout
-	34, // 9: flotilla.v1.FetchConfigsRequest.labels:type_name -> flotilla.v1.FetchConfigsRequest.LabelsEntry
-	39, // 10: flotilla.v1.FetchConfigsRequest.wait:type_name -> google.protobuf.Duration
-	40, // 11: flotilla.v1.FetchConfigsRequest.compression:type_name -> flotilla.v1.Compression
-	0,  // 12: flotilla.v1.FetchConfigsRequest.form:type_name -> flotilla.v1.ConfigForm
-	4,  // 13: flotilla.v1.FetchConfigsRequest.reports:type_name -> flotilla.v1.ConfigReport
-	1,  // 14: flotilla.v1.FetchConfigsResponse.documents:type_name -> flotilla.v1.ConfigDocument
-	35, // 15: flotilla.v1.ObserveConfigsRequest.labels:type_name -> flotilla.v1.ObserveConfigsRequest.LabelsEntry
-	1,  // 16: flotilla.v1.ObserveConfigsResponse.documents:type_name -> flotilla.v1.ConfigDocument
-	5,  // 17: flotilla.v1.GetConfigStatusResponse.rollout:type_name -> flotilla.v1.Rollout
-	16, // 18: flotilla.v1.GetConfigStatusResponse.versions:type_name -> flotilla.v1.ConfigVersionUse
-	17, // 19: flotilla.v1.GetConfigStatusResponse.rejections:type_name -> flotilla.v1.ConfigRejection
-	36, // 20: flotilla.v1.GetConfigStatusResponse.missing_nodes:type_name -> flotilla.v1.GetConfigStatusResponse.MissingNodesEntry
-	5,  // 21: flotilla.v1.ConfigInfo.rollout:type_name -> flotilla.v1.Rollout
-	18, // 22: flotilla.v1.ListConfigsResponse.configs:type_name -> flotilla.v1.ConfigInfo
-	1,  // 23: flotilla.v1.ListConfigVersionsResponse.versions:type_name -> flotilla.v1.ConfigDocument
-	38, // 24: flotilla.v1.RollbackConfigRequest.fence:type_name -> flotilla.v1.Fence
-	5,  // 25: flotilla.v1.SetRolloutRequest.rollout:type_name -> flotilla.v1.Rollout
-	38, // 26: flotilla.v1.SetRolloutRequest.fence:type_name -> flotilla.v1.Fence
-	38, // 27: flotilla.v1.EndRolloutRequest.fence:type_name -> flotilla.v1.Fence
-	38, // 28: flotilla.v1.DeleteConfigRequest.fence:type_name -> flotilla.v1.Fence
-	6,  // 29: flotilla.v1.ConfigService.PublishConfig:input_type -> flotilla.v1.PublishConfigRequest
-	8,  // 30: flotilla.v1.ConfigService.GetConfig:input_type -> flotilla.v1.GetConfigRequest
-	10, // 31: flotilla.v1.ConfigService.FetchConfigs:input_type -> flotilla.v1.FetchConfigsRequest
-	12, // 32: flotilla.v1.ConfigService.ObserveConfigs:input_type -> flotilla.v1.ObserveConfigsRequest
-	14, // 33: flotilla.v1.ConfigService.GetConfigStatus:input_type -> flotilla.v1.GetConfigStatusRequest
-	19, // 34: flotilla.v1.ConfigService.ListConfigs:input_type -> flotilla.v1.ListConfigsRequest
-	21, // 35: flotilla.v1.ConfigService.ListConfigVersions:input_type -> flotilla.v1.ListConfigVersionsRequest
-	23, // 36: flotilla.v1.ConfigService.DiffConfig:input_type -> flotilla.v1.DiffConfigRequest
-	25, // 37: flotilla.v1.ConfigService.RollbackConfig:input_type -> flotilla.v1.RollbackConfigRequest
-	27, // 38: flotilla.v1.ConfigService.SetRollout:input_type -> flotilla.v1.SetRolloutRequest
-	29, // 39: flotilla.v1.ConfigService.EndRollout:input_type -> flotilla.v1.EndRolloutRequest
-	31, // 40: flotilla.v1.ConfigService.DeleteConfig:input_type -> flotilla.v1.DeleteConfigRequest
-	7,  // 41: flotilla.v1.ConfigService.PublishConfig:output_type -> flotilla.v1.PublishConfigResponse
-	9,  // 42: flotilla.v1.ConfigService.GetConfig:output_type -> flotilla.v1.GetConfigResponse
-	11, // 43: flotilla.v1.ConfigService.FetchConfigs:output_type -> flotilla.v1.FetchConfigsResponse
-	13, // 44: flotilla.v1.ConfigService.ObserveConfigs:output_type -> flotilla.v1.ObserveConfigsResponse
-	15, // 45: flotilla.v1.ConfigService.GetConfigStatus:output_type -> flotilla.v1.GetConfigStatusResponse
-	20, // 46: flotilla.v1.ConfigService.ListConfigs:output_type -> flotilla.v1.ListConfigsResponse
-	22, // 47: flotilla.v1.ConfigService.ListConfigVersions:output_type -> flotilla.v1.ListConfigVersionsResponse
-	24, // 48: flotilla.v1.ConfigService.DiffConfig:output_type -> flotilla.v1.DiffConfigResponse
-	26, // 49: flotilla.v1.ConfigService.RollbackConfig:output_type -> flotilla.v1.RollbackConfigResponse
-	28, // 50: flotilla.v1.ConfigService.SetRollout:output_type -> flotilla.v1.SetRolloutResponse
-	30, // 51: flotilla.v1.ConfigService.EndRollout:output_type -> flotilla.v1.EndRolloutResponse
-	32, // 52: flotilla.v1.ConfigService.DeleteConfig:output_type -> flotilla.v1.DeleteConfigResponse
-	41, // [41:53] is the sub-list for method output_type
-	29, // [29:41] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	5,  // 7: flotilla.v1.PublishConfigRequest.if_rollout:type_name -> flotilla.v1.Rollout
+	1,  // 8: flotilla.v1.GetConfigResponse.document:type_name -> flotilla.v1.ConfigDocument
+	5,  // 9: flotilla.v1.GetConfigResponse.rollout:type_name -> flotilla.v1.Rollout
+	34, // 10: flotilla.v1.FetchConfigsRequest.labels:type_name -> flotilla.v1.FetchConfigsRequest.LabelsEntry
+	39, // 11: flotilla.v1.FetchConfigsRequest.wait:type_name -> google.protobuf.Duration
+	40, // 12: flotilla.v1.FetchConfigsRequest.compression:type_name -> flotilla.v1.Compression
+	0,  // 13: flotilla.v1.FetchConfigsRequest.form:type_name -> flotilla.v1.ConfigForm
+	4,  // 14: flotilla.v1.FetchConfigsRequest.reports:type_name -> flotilla.v1.ConfigReport
+	1,  // 15: flotilla.v1.FetchConfigsResponse.documents:type_name -> flotilla.v1.ConfigDocument
+	35, // 16: flotilla.v1.ObserveConfigsRequest.labels:type_name -> flotilla.v1.ObserveConfigsRequest.LabelsEntry
+	1,  // 17: flotilla.v1.ObserveConfigsResponse.documents:type_name -> flotilla.v1.ConfigDocument
+	5,  // 18: flotilla.v1.GetConfigStatusResponse.rollout:type_name -> flotilla.v1.Rollout
+	16, // 19: flotilla.v1.GetConfigStatusResponse.versions:type_name -> flotilla.v1.ConfigVersionUse
+	17, // 20: flotilla.v1.GetConfigStatusResponse.rejections:type_name -> flotilla.v1.ConfigRejection
+	36, // 21: flotilla.v1.GetConfigStatusResponse.missing_nodes:type_name -> flotilla.v1.GetConfigStatusResponse.MissingNodesEntry
+	5,  // 22: flotilla.v1.ConfigInfo.rollout:type_name -> flotilla.v1.Rollout
+	18, // 23: flotilla.v1.ListConfigsResponse.configs:type_name -> flotilla.v1.ConfigInfo
+	1,  // 24: flotilla.v1.ListConfigVersionsResponse.versions:type_name -> flotilla.v1.ConfigDocument
+	38, // 25: flotilla.v1.RollbackConfigRequest.fence:type_name -> flotilla.v1.Fence
+	5,  // 26: flotilla.v1.SetRolloutRequest.rollout:type_name -> flotilla.v1.Rollout
+	38, // 27: flotilla.v1.SetRolloutRequest.fence:type_name -> flotilla.v1.Fence
+	5,  // 28: flotilla.v1.SetRolloutRequest.if_rollout:type_name -> flotilla.v1.Rollout
+	38, // 29: flotilla.v1.EndRolloutRequest.fence:type_name -> flotilla.v1.Fence
+	38, // 30: flotilla.v1.DeleteConfigRequest.fence:type_name -> flotilla.v1.Fence
+	6,  // 31: flotilla.v1.ConfigService.PublishConfig:input_type -> flotilla.v1.PublishConfigRequest
+	8,  // 32: flotilla.v1.ConfigService.GetConfig:input_type -> flotilla.v1.GetConfigRequest
+	10, // 33: flotilla.v1.ConfigService.FetchConfigs:input_type -> flotilla.v1.FetchConfigsRequest
+	12, // 34: flotilla.v1.ConfigService.ObserveConfigs:input_type -> flotilla.v1.ObserveConfigsRequest
+	14, // 35: flotilla.v1.ConfigService.GetConfigStatus:input_type -> flotilla.v1.GetConfigStatusRequest
+	19, // 36: flotilla.v1.ConfigService.ListConfigs:input_type -> flotilla.v1.ListConfigsRequest
+	21, // 37: flotilla.v1.ConfigService.ListConfigVersions:input_type -> flotilla.v1.ListConfigVersionsRequest
+	23, // 38: flotilla.v1.ConfigService.DiffConfig:input_type -> flotilla.v1.DiffConfigRequest
+	25, // 39: flotilla.v1.ConfigService.RollbackConfig:input_type -> flotilla.v1.RollbackConfigRequest
+	27, // 40: flotilla.v1.ConfigService.SetRollout:input_type -> flotilla.v1.SetRolloutRequest
+	29, // 41: flotilla.v1.ConfigService.EndRollout:input_type -> flotilla.v1.EndRolloutRequest
+	31, // 42: flotilla.v1.ConfigService.DeleteConfig:input_type -> flotilla.v1.DeleteConfigRequest
+	7,  // 43: flotilla.v1.ConfigService.PublishConfig:output_type -> flotilla.v1.PublishConfigResponse
+	9,  // 44: flotilla.v1.ConfigService.GetConfig:output_type -> flotilla.v1.GetConfigResponse
+	11, // 45: flotilla.v1.ConfigService.FetchConfigs:output_type -> flotilla.v1.FetchConfigsResponse
+	13, // 46: flotilla.v1.ConfigService.ObserveConfigs:output_type -> flotilla.v1.ObserveConfigsResponse
+	15, // 47: flotilla.v1.ConfigService.GetConfigStatus:output_type -> flotilla.v1.GetConfigStatusResponse
+	20, // 48: flotilla.v1.ConfigService.ListConfigs:output_type -> flotilla.v1.ListConfigsResponse
+	22, // 49: flotilla.v1.ConfigService.ListConfigVersions:output_type -> flotilla.v1.ListConfigVersionsResponse
+	24, // 50: flotilla.v1.ConfigService.DiffConfig:output_type -> flotilla.v1.DiffConfigResponse
+	26, // 51: flotilla.v1.ConfigService.RollbackConfig:output_type -> flotilla.v1.RollbackConfigResponse
+	28, // 52: flotilla.v1.ConfigService.SetRollout:output_type -> flotilla.v1.SetRolloutResponse
+	30, // 53: flotilla.v1.ConfigService.EndRollout:output_type -> flotilla.v1.EndRolloutResponse
+	32, // 54: flotilla.v1.ConfigService.DeleteConfig:output_type -> flotilla.v1.DeleteConfigResponse
+	43, // [43:55] is the sub-list for method output_type
+	31, // [31:43] is the sub-list for method input_type
+	31, // [31:31] is the sub-list for extension type_name
+	31, // [31:31] is the sub-list for extension extendee
+	0,  // [0:31] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_v1_config_proto_init() }

@@ -1161,7 +1161,9 @@ type PausePushTargetRequest struct {
 	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// If set, the request is rejected unless this lock is still held.
-	Fence         *Fence `protobuf:"bytes,4,opt,name=fence,proto3" json:"fence,omitempty"`
+	Fence *Fence `protobuf:"bytes,4,opt,name=fence,proto3" json:"fence,omitempty"`
+	// If set, the request fails with VERSION_MISMATCH unless this is the target's version.
+	IfVersion     *uint64 `protobuf:"varint,5,opt,name=if_version,json=ifVersion,proto3,oneof" json:"if_version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1224,6 +1226,13 @@ func (x *PausePushTargetRequest) GetFence() *Fence {
 	return nil
 }
 
+func (x *PausePushTargetRequest) GetIfVersion() uint64 {
+	if x != nil && x.IfVersion != nil {
+		return *x.IfVersion
+	}
+	return 0
+}
+
 // PausePushTargetResponse is the response from PausePushTarget.
 type PausePushTargetResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1280,7 +1289,9 @@ type ResumePushTargetRequest struct {
 	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// If set, the request is rejected unless this lock is still held.
-	Fence         *Fence `protobuf:"bytes,4,opt,name=fence,proto3" json:"fence,omitempty"`
+	Fence *Fence `protobuf:"bytes,4,opt,name=fence,proto3" json:"fence,omitempty"`
+	// If set, the request fails with VERSION_MISMATCH unless this is the target's version.
+	IfVersion     *uint64 `protobuf:"varint,5,opt,name=if_version,json=ifVersion,proto3,oneof" json:"if_version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1341,6 +1352,13 @@ func (x *ResumePushTargetRequest) GetFence() *Fence {
 		return x.Fence
 	}
 	return nil
+}
+
+func (x *ResumePushTargetRequest) GetIfVersion() uint64 {
+	if x != nil && x.IfVersion != nil {
+		return *x.IfVersion
+	}
+	return 0
 }
 
 // ResumePushTargetResponse is the response from ResumePushTarget.
@@ -1546,7 +1564,9 @@ type TestPushTargetRequest struct {
 	// The body of the test message. See NewMessage.
 	Body []byte `protobuf:"bytes,3,opt,name=body,proto3" json:"body,omitempty"`
 	// The attributes of the test message. See NewMessage.
-	Attributes    map[string]string `protobuf:"bytes,4,rep,name=attributes,proto3" json:"attributes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Attributes map[string]string `protobuf:"bytes,4,rep,name=attributes,proto3" json:"attributes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// If set, the request fails with VERSION_MISMATCH unless this is the target's version.
+	IfVersion     *uint64 `protobuf:"varint,5,opt,name=if_version,json=ifVersion,proto3,oneof" json:"if_version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1607,6 +1627,13 @@ func (x *TestPushTargetRequest) GetAttributes() map[string]string {
 		return x.Attributes
 	}
 	return nil
+}
+
+func (x *TestPushTargetRequest) GetIfVersion() uint64 {
+	if x != nil && x.IfVersion != nil {
+		return *x.IfVersion
+	}
+	return 0
 }
 
 // TestPushTargetResponse is the response from TestPushTarget.
@@ -1746,21 +1773,27 @@ const file_flotilla_v1_push_proto_rawDesc = "" +
 	"request_id\x18\x03 \x01(\tR\trequestId\x12(\n" +
 	"\x05fence\x18\x04 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\"4\n" +
 	"\x18DeletePushTargetResponse\x12\x18\n" +
-	"\adeleted\x18\x01 \x01(\bR\adeleted\"\x95\x01\n" +
+	"\adeleted\x18\x01 \x01(\bR\adeleted\"\xc8\x01\n" +
 	"\x16PausePushTargetRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x03 \x01(\tR\trequestId\x12(\n" +
-	"\x05fence\x18\x04 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\"J\n" +
+	"\x05fence\x18\x04 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\x12\"\n" +
+	"\n" +
+	"if_version\x18\x05 \x01(\x04H\x00R\tifVersion\x88\x01\x01B\r\n" +
+	"\v_if_version\"J\n" +
 	"\x17PausePushTargetResponse\x12/\n" +
-	"\x06target\x18\x01 \x01(\v2\x17.flotilla.v1.PushTargetR\x06target\"\x96\x01\n" +
+	"\x06target\x18\x01 \x01(\v2\x17.flotilla.v1.PushTargetR\x06target\"\xc9\x01\n" +
 	"\x17ResumePushTargetRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x03 \x01(\tR\trequestId\x12(\n" +
-	"\x05fence\x18\x04 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\"K\n" +
+	"\x05fence\x18\x04 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\x12\"\n" +
+	"\n" +
+	"if_version\x18\x05 \x01(\x04H\x00R\tifVersion\x88\x01\x01B\r\n" +
+	"\v_if_version\"K\n" +
 	"\x18ResumePushTargetResponse\x12/\n" +
 	"\x06target\x18\x01 \x01(\v2\x17.flotilla.v1.PushTargetR\x06target\"\xf2\x01\n" +
 	"\x17RotatePushSecretRequest\x12\x1c\n" +
@@ -1773,17 +1806,20 @@ const file_flotilla_v1_push_proto_rawDesc = "" +
 	"\x0esigning_secret\x18\x06 \x01(\tR\rsigningSecret\"r\n" +
 	"\x18RotatePushSecretResponse\x12/\n" +
 	"\x06target\x18\x01 \x01(\v2\x17.flotilla.v1.PushTargetR\x06target\x12%\n" +
-	"\x0esigning_secret\x18\x02 \x01(\tR\rsigningSecret\"\xf2\x01\n" +
+	"\x0esigning_secret\x18\x02 \x01(\tR\rsigningSecret\"\xa5\x02\n" +
 	"\x15TestPushTargetRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x12\n" +
 	"\x04body\x18\x03 \x01(\fR\x04body\x12R\n" +
 	"\n" +
 	"attributes\x18\x04 \x03(\v22.flotilla.v1.TestPushTargetRequest.AttributesEntryR\n" +
-	"attributes\x1a=\n" +
+	"attributes\x12\"\n" +
+	"\n" +
+	"if_version\x18\x05 \x01(\x04H\x00R\tifVersion\x88\x01\x01\x1a=\n" +
 	"\x0fAttributesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"L\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\r\n" +
+	"\v_if_version\"L\n" +
 	"\x16TestPushTargetResponse\x122\n" +
 	"\aattempt\x18\x01 \x01(\v2\x18.flotilla.v1.PushAttemptR\aattempt*\x9a\x01\n" +
 	"\tPushState\x12\x1a\n" +
@@ -1927,6 +1963,9 @@ func file_flotilla_v1_push_proto_init() {
 	}
 	file_flotilla_v1_fence_proto_init()
 	file_flotilla_v1_push_proto_msgTypes[3].OneofWrappers = []any{}
+	file_flotilla_v1_push_proto_msgTypes[11].OneofWrappers = []any{}
+	file_flotilla_v1_push_proto_msgTypes[13].OneofWrappers = []any{}
+	file_flotilla_v1_push_proto_msgTypes[17].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

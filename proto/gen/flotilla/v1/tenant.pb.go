@@ -692,7 +692,8 @@ type APIKey struct {
 	ExpireTime *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
 	// The key's permissions. If empty, the key has full access to the tenant.
 	Permissions []*Permission `protobuf:"bytes,5,rep,name=permissions,proto3" json:"permissions,omitempty"`
-	// When the key was last used, accurate to ten minutes. Unset if it was never used.
+	// When the key was last used, accurate to a minute, or to ten minutes on a node that serves
+	// thousands of keys. Unset if it was never used.
 	LastUseTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=last_use_time,json=lastUseTime,proto3" json:"last_use_time,omitempty"`
 	// The ID of the replacement key, if this key was rotated.
 	ReplacedBy string `protobuf:"bytes,7,opt,name=replaced_by,json=replacedBy,proto3" json:"replaced_by,omitempty"`

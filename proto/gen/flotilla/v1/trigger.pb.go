@@ -810,7 +810,9 @@ type DeleteTriggerRequest struct {
 	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// If set, the request is rejected unless this lock is still held.
-	Fence         *Fence `protobuf:"bytes,4,opt,name=fence,proto3" json:"fence,omitempty"`
+	Fence *Fence `protobuf:"bytes,4,opt,name=fence,proto3" json:"fence,omitempty"`
+	// If set, the request fails with VERSION_MISMATCH unless this is the trigger's version.
+	IfVersion     *uint64 `protobuf:"varint,5,opt,name=if_version,json=ifVersion,proto3,oneof" json:"if_version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -873,6 +875,13 @@ func (x *DeleteTriggerRequest) GetFence() *Fence {
 	return nil
 }
 
+func (x *DeleteTriggerRequest) GetIfVersion() uint64 {
+	if x != nil && x.IfVersion != nil {
+		return *x.IfVersion
+	}
+	return 0
+}
+
 // DeleteTriggerResponse is the response from DeleteTrigger.
 type DeleteTriggerResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -929,7 +938,9 @@ type PauseTriggerRequest struct {
 	// An idempotency key that makes retries safe. Up to 64 bytes.
 	RequestId string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// If set, the request is rejected unless this lock is still held.
-	Fence         *Fence `protobuf:"bytes,4,opt,name=fence,proto3" json:"fence,omitempty"`
+	Fence *Fence `protobuf:"bytes,4,opt,name=fence,proto3" json:"fence,omitempty"`
+	// If set, the request fails with VERSION_MISMATCH unless this is the trigger's version.
+	IfVersion     *uint64 `protobuf:"varint,5,opt,name=if_version,json=ifVersion,proto3,oneof" json:"if_version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -992,6 +1003,13 @@ func (x *PauseTriggerRequest) GetFence() *Fence {
 	return nil
 }
 
+func (x *PauseTriggerRequest) GetIfVersion() uint64 {
+	if x != nil && x.IfVersion != nil {
+		return *x.IfVersion
+	}
+	return 0
+}
+
 // PauseTriggerResponse is the response from PauseTrigger.
 type PauseTriggerResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1050,7 +1068,9 @@ type ResumeTriggerRequest struct {
 	// If set, the request is rejected unless this lock is still held.
 	Fence *Fence `protobuf:"bytes,4,opt,name=fence,proto3" json:"fence,omitempty"`
 	// If true, a trigger that has overflowed reports the lost changes as a gap, and continues.
-	AcceptGap     bool `protobuf:"varint,5,opt,name=accept_gap,json=acceptGap,proto3" json:"accept_gap,omitempty"`
+	AcceptGap bool `protobuf:"varint,5,opt,name=accept_gap,json=acceptGap,proto3" json:"accept_gap,omitempty"`
+	// If set, the request fails with VERSION_MISMATCH unless this is the trigger's version.
+	IfVersion     *uint64 `protobuf:"varint,6,opt,name=if_version,json=ifVersion,proto3,oneof" json:"if_version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1118,6 +1138,13 @@ func (x *ResumeTriggerRequest) GetAcceptGap() bool {
 		return x.AcceptGap
 	}
 	return false
+}
+
+func (x *ResumeTriggerRequest) GetIfVersion() uint64 {
+	if x != nil && x.IfVersion != nil {
+		return *x.IfVersion
+	}
+	return 0
 }
 
 // ResumeTriggerResponse is the response from ResumeTrigger.
@@ -1217,23 +1244,29 @@ const file_flotilla_v1_trigger_proto_rawDesc = "" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\"H\n" +
 	"\x14ListTriggersResponse\x120\n" +
-	"\btriggers\x18\x01 \x03(\v2\x14.flotilla.v1.TriggerR\btriggers\"\x91\x01\n" +
+	"\btriggers\x18\x01 \x03(\v2\x14.flotilla.v1.TriggerR\btriggers\"\xc4\x01\n" +
 	"\x14DeleteTriggerRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x03 \x01(\tR\trequestId\x12(\n" +
-	"\x05fence\x18\x04 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\"1\n" +
+	"\x05fence\x18\x04 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\x12\"\n" +
+	"\n" +
+	"if_version\x18\x05 \x01(\x04H\x00R\tifVersion\x88\x01\x01B\r\n" +
+	"\v_if_version\"1\n" +
 	"\x15DeleteTriggerResponse\x12\x18\n" +
-	"\adeleted\x18\x01 \x01(\bR\adeleted\"\x90\x01\n" +
+	"\adeleted\x18\x01 \x01(\bR\adeleted\"\xc3\x01\n" +
 	"\x13PauseTriggerRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x03 \x01(\tR\trequestId\x12(\n" +
-	"\x05fence\x18\x04 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\"F\n" +
+	"\x05fence\x18\x04 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\x12\"\n" +
+	"\n" +
+	"if_version\x18\x05 \x01(\x04H\x00R\tifVersion\x88\x01\x01B\r\n" +
+	"\v_if_version\"F\n" +
 	"\x14PauseTriggerResponse\x12.\n" +
-	"\atrigger\x18\x01 \x01(\v2\x14.flotilla.v1.TriggerR\atrigger\"\xb0\x01\n" +
+	"\atrigger\x18\x01 \x01(\v2\x14.flotilla.v1.TriggerR\atrigger\"\xe3\x01\n" +
 	"\x14ResumeTriggerRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1d\n" +
@@ -1241,7 +1274,10 @@ const file_flotilla_v1_trigger_proto_rawDesc = "" +
 	"request_id\x18\x03 \x01(\tR\trequestId\x12(\n" +
 	"\x05fence\x18\x04 \x01(\v2\x12.flotilla.v1.FenceR\x05fence\x12\x1d\n" +
 	"\n" +
-	"accept_gap\x18\x05 \x01(\bR\tacceptGap\"G\n" +
+	"accept_gap\x18\x05 \x01(\bR\tacceptGap\x12\"\n" +
+	"\n" +
+	"if_version\x18\x06 \x01(\x04H\x00R\tifVersion\x88\x01\x01B\r\n" +
+	"\v_if_version\"G\n" +
 	"\x15ResumeTriggerResponse\x12.\n" +
 	"\atrigger\x18\x01 \x01(\v2\x14.flotilla.v1.TriggerR\atrigger*n\n" +
 	"\n" +
@@ -1352,6 +1388,9 @@ func file_flotilla_v1_trigger_proto_init() {
 	}
 	file_flotilla_v1_fence_proto_init()
 	file_flotilla_v1_trigger_proto_msgTypes[2].OneofWrappers = []any{}
+	file_flotilla_v1_trigger_proto_msgTypes[8].OneofWrappers = []any{}
+	file_flotilla_v1_trigger_proto_msgTypes[10].OneofWrappers = []any{}
+	file_flotilla_v1_trigger_proto_msgTypes[12].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

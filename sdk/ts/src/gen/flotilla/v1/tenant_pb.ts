@@ -418,7 +418,8 @@ export type APIKey = Message<"flotilla.v1.APIKey"> & {
   permissions: Permission[];
 
   /**
-   * When the key was last used, accurate to ten minutes. Unset if it was never used.
+   * When the key was last used, accurate to a minute, or to ten minutes on a node that serves
+   * thousands of keys. Unset if it was never used.
    *
    * @generated from field: google.protobuf.Timestamp last_use_time = 6;
    */
