@@ -45,11 +45,6 @@ func (s jobScenario) control(ctx context.Context, verb, name, value string) (_ [
 		return s.describeRecord(ctx, verb, name)
 	case "allowed":
 		return []string{fmt.Sprintf("%.0f h", s.received[name].AttemptTimeout.Hours())}, nil
-	case "flood":
-		for i := 0; i < 3 && err == nil; i++ {
-			_, err = s.ns.Queue("jobs/dead").SendAll(ctx, make([]flotilla.NewMessage, 1000)...)
-		}
-		return []string{"done"}, err
 	case "redrive":
 		moved, err := s.ns.Queue("jobs/dead").RedriveFrom(ctx, name, "")
 		return []string{fmt.Sprint(moved, " moved")}, err

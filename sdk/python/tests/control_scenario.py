@@ -47,10 +47,6 @@ async def control(client: Any, sent: dict[str, Any], verb: str, name: str, value
         case "ends":
             error = (await done(queue.job(sent[name].id))).failures[0].error
             return f"{error[:7]}...{error[-6:]}"
-        case "flood":
-            for _ in range(3):
-                await done(dead.send_all([""] * 1000))
-            return "done"
         case "redrive":
             return f"{await done(dead.redrive(source=name))} moved"
     return None

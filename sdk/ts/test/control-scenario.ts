@@ -46,11 +46,6 @@ export async function control(ns: Namespace, sent: Map<string, SendResult>, verb
       const error = (await job())?.failures[0]?.error;
       return `${error?.slice(0, 7)}...${error?.slice(-6)}`;
     }
-    case "flood":
-      for (let i = 0; i < 3; i++) {
-        await dead.sendAll(Array(1000).fill(""));
-      }
-      return "done";
     case "redrive":
       return `${await dead.redrive({ source: name })} moved`;
     default:

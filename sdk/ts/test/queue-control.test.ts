@@ -1,10 +1,12 @@
 // Tests of time limits, snoozes and conditional changes. sdk/scenarios/jobs/control.txt covers the individual calls.
 import assert from "node:assert/strict";
 import { it } from "node:test";
-import { type FlotillaError, snooze } from "@flotilla/client";
+import { createRouterTransport } from "@connectrpc/connect";
+import { createClient, type FlotillaError, snooze } from "@flotilla/client";
+import { QueueService } from "../dist/gen/flotilla/v1/queue_pb.js";
 import { client } from "./node.js";
-import { refused } from "./refused.js";
-import { eventually } from "./timing.js";
+import { all, refused } from "./refused.js";
+import { eventually, patienceMs } from "./timing.js";
 
 const hourMs = 3_600_000;
 const oneAttempt = { jobRetentionMs: hourMs, deliveriesMax: 1, deadLetterQueue: "dead" };
@@ -69,4 +71,17 @@ it("ends a pause and changes limits only if they are as expected", async () => {
   assert.equal(await queue.unpause({ group: "", ifPause: id }), true);
   await queue.setGroupLimits("a", { inFlightMax: 1 }, { ifLimits: {} });
   await refused(queue.setGroupLimits("a", { inFlightMax: 2 }, { ifLimits: {} }), "VERSION_MISMATCH");
+});
+
+it("continues paging after an empty page and after the empty group", async () => {
+  const transport = createRouterTransport(({ service }) =>
+    service(QueueService, {
+      redriveMessages: ({ pageToken }) => (pageToken ? { moved: 2 } : { more: true, nextPageToken: "next" }),
+      listGroups: ({ after }) => (after === undefined ? { groups: [{}], more: true } : { groups: [{ name: "a" }] }),
+    }),
+  );
+  using paging = createClient({ transport, serverless: true, timeoutMs: patienceMs });
+  assert.equal(await paging.queue("dead").redrive({ source: "jobs" }), 2);
+  const names = (await all(paging.queue("dead").overriddenGroups())).map(({ name }) => name);
+  assert.deepEqual(names, ["", "a"]);
 });
