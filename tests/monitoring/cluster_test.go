@@ -241,7 +241,7 @@ func (c *watched) nodesAgree(ctx context.Context, key string) check {
 
 // The zeroes pattern matches the queries that may return 0 in this cluster. All other queries must return a positive value.
 var zeroes = regexp.MustCompile(`node_dead|link_broken|has_leader|under_replicated|refused_|failed_|failures|stalls|slow_operations|debt|clock_skew|incomplete|stopped_groups|at_limit|` +
-	`(returned|dead|expired|canceled)_messages_total`)
+	`queue_paused|(returned|dead|expired|canceled)_messages_total`)
 
 // checksOfDashboard sets a dashboard's variables as Grafana does when it is opened, and returns a check for each query.
 func checksOfDashboard(t *testing.T, p *prometheus, d dashboard) (checks []check) {

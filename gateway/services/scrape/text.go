@@ -155,6 +155,8 @@ func (r *report) writeQueues(w *writer) {
 		}
 	})
 	one("stopped_groups", "Groups that are blocked by a failed message.", func(q queue) float64 { return float64(q.GetStopped()) })
+	one("paused", "1 while the whole queue is paused.", func(q queue) float64 { return flag(q.GetPause() != nil) })
+	one("paused_groups", "Message groups that are paused.", func(q queue) float64 { return float64(q.GetPausedGroups()) })
 	one("at_limit", "1 while in_flight_max or deliveries_per_second throttles deliveries.", func(q queue) float64 { return flag(q.GetAtLimit()) })
 	count("sent", "Messages that were sent.", (*flotillav1.QueueCounts).GetSent)
 	count("delivered", "Deliveries, including redeliveries.", (*flotillav1.QueueCounts).GetDelivered)

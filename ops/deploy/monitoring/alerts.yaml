@@ -396,7 +396,7 @@ groups:
   # For tenants: these need /v1/metrics. They take the maximum over targets, because every node returns the same metrics.
   - name: flotilla-tenant
     rules:
-      # Dead letter queues are left out: their messages are meant to wait.
+      # Dead letter queues are left out: their messages are meant to wait. Paused queues are included, so that no pause is forgotten.
       - alert: FlotillaQueueMessagesOld
         expr: |
           max by (cluster, tenant, ns, queue) (flotilla_queue_oldest_ready_age_seconds{queue!~".*/dead"}) > 900
