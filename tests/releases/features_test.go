@@ -62,6 +62,8 @@ func (r *recorder) useEveryFeature(name string) *user {
 		{12, u.keyLimits},
 		{12, u.revocationAndRotation},
 		{13, u.narrowPermissions},
+		{13, u.pausesAndGroups},
+		{13, u.timeLimits},
 		{3, u.auditAndUsage},
 	} {
 		if r.Level >= feature.level {
@@ -302,9 +304,14 @@ func (u *user) sqs() {
 		credential := key.field("aws", "accessKeyId") + ":" + key.field("aws", "secretAccessKey")
 		return exchange{Procedure: "AmazonSQS." + name, Credential: credential, Request: []byte(request), Status: http.StatusOK, Needs: secrets}
 	}
-	const policy = `{"Statement": [{"Effect": "Deny", "Principal": {"AWS": "111122223333"}, "Action": "sqs:*"}]}`
+	policy := `{"Statement": [{"Effect": "Allow", "Principal": {"AWS": "111122223333"}, "Action": "sqs:*"}]}`
+	encryption := ""
+	if u.Level < 13 { // later releases reject the attributes that they do not enforce
+		policy = `{"Statement": [{"Effect": "Deny", "Principal": {"AWS": "111122223333"}, "Action": "sqs:*"}]}`
+		encryption = `"KmsMasterKeyId": "alias/orders",`
+	}
 	create := action("CreateQueue", fmt.Sprintf(`{"QueueName": "orders.fifo", "tags": {"team": "shop"}, "Attributes": {"FifoQueue": "true",
-		"ContentBasedDeduplication": "true", "KmsMasterKeyId": "alias/orders", "Policy": %q}}`, policy))
+		"ContentBasedDeduplication": "true", %s "Policy": %q}}`, encryption, policy))
 	u.succeed(u.t, create)
 	u.succeed(u.t, action("SendMessage", `{"QueueUrl": "orders.fifo", "MessageBody": "order", "MessageGroupId": "a",
 		"MessageAttributes": {"count": {"DataType": "Number", "StringValue": "2"}}}`))
@@ -429,6 +436,30 @@ func (u *user) revocationAndRotation() {
 
 func (u *user) narrowPermissions() {
 	u.call("TenantService/CreateAPIKey", `permissions {actions: [ACTION_METRICS, ACTION_RATE_LIMIT_CHECK]}`)
+}
+
+func (u *user) pausesAndGroups() {
+	u.call("QueueService/SetQueue", `queue: "paused" settings {retention {seconds: 86400}}`)
+	u.call("QueueService/SendMessages", `queue: "paused" messages {body: "1" group: "a"} messages {body: "2" group: "a"} messages {body: "3" group: "b"}`)
+	u.call("QueueService/SetGroupLimits", `queue: "paused" group: "b" in_flight_max: 2 deliveries_per_second: 0.5`)
+	u.call("QueueService/PauseQueue", `queue: "paused" group: "a" reason: "invalid files"`)
+	pause := u.call("QueueService/PauseQueue", `queue: "paused" reason: "maintenance"`).field("pause", "id")
+	u.read("QueueService/ReceiveMessages", `queue: "paused"`)
+	u.read("QueueService/ListGroups", `queue: "paused"`)
+	u.read("QueueService/ListGroups", `queue: "paused" overridden: true`)
+	u.readQueues("paused")
+	u.writeLater("QueueService/UnpauseQueue", `queue: "paused" if_pause: %s`, pause)
+}
+
+func (u *user) timeLimits() {
+	u.call("QueueService/SetQueue", `queue: "timed" settings {job_retention {seconds: 86400} retention {seconds: 86400} attempt_timeout `+longTTL+`}`)
+	sent := u.call("QueueService/SendMessages", `queue: "timed" messages {body: "snoozed" group: "a"} messages {body: "redriven" group: "a"}`)
+	u.call("QueueService/NackMessages", `queue: "timed" receipts: %q untried: true delay `+longTTL, u.receive("timed"))
+	u.call("QueueService/NackMessages", `queue: "timed" receipts: %q dead_letter: true`, u.receive("timed"))
+	u.call("QueueService/RedriveMessages", `queue: "timed/dead" source: "timed"`)
+	u.writeLater("QueueService/AckMessages", `queue: "timed" receipts: %q`, u.receive("timed"))
+	u.read("JobService/GetJob", `queue: "timed" id: %s`, sent.field("results", 0, "id"))
+	u.read("QueueService/GetQueue", `queue: "timed"`).Needs = claims
 }
 
 func (u *user) auditAndUsage() {
