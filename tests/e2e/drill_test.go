@@ -55,6 +55,8 @@ type drill struct {
 	// tokens are the fencing tokens of the lock, the election and the work group's partition.
 	tokens     []uint64
 	stopWorker func()
+	// pausedGroup is the paused and limited group of a paused queue.
+	pausedGroup *flotillav1.QueueGroup
 	// pushSecrets are the secrets that sign push deliveries: the current secret, and the previous one, which is still in use.
 	pushSecrets  []string
 	month, bill  string
@@ -92,7 +94,7 @@ func (d *drill) useForAMonth(t *testing.T, node *process.Process) {
 	newBackedUpTenant(t, node, "gone")
 	newBackedUpTenant(t, node, "leaving")
 	d.key = regexp.MustCompile(`flk_\S+`).FindString(operate(t, node, done, "tenant create shop --plan unlimited"))
-	operate(t, node, done, "namespace create --tenant shop held old")
+	operate(t, node, done, "namespace create --tenant shop held old incident")
 	for _, namespace := range []string{"default", "old"} {
 		succeeds(clientOf(t, node, d.key).Namespace(namespace).KV.Put(t.Context(), "large", make([]byte, 5000), nil))(t)
 	}
@@ -149,6 +151,7 @@ func (d *drill) useEveryFeature(t *testing.T, node *process.Process) {
 		require.Equal(t, done, result.Code, "%s: %s", line, result.Stderr)
 	}
 	d.job = finishJob(t, curl{base: node.Info.APIURL, key: d.key})
+	d.pausedGroup = newPushUser(t, node.Info.APIURL, d.key, "incident").holdQueue()
 	d.coordinate(t, node)
 	addEtcdUsers(t, node)
 }
@@ -236,6 +239,7 @@ func (d *drill) requireRecords(t *testing.T, node *process.Process) {
 	}
 	succeeds(bearerClient(adminv1connect.NewAdminServiceClient, node.Info.OpsURL, d.operator).ListTenants(t.Context(), &adminv1.ListTenantsRequest{}))(t)
 	require.Equal(t, "42", curl{base: node.Info.APIURL, key: d.key}.awaitJob(t, d.job).Result)
+	newPushUser(t, node.Info.APIURL, d.key, "incident").requireHeld(d.pausedGroup)
 	d.requireCoordination(t, node)
 	requireEtcdUsers(t, node)
 }

@@ -51,7 +51,14 @@ func newPushReceiver(t *testing.T, respond func(context.Context, http.ResponseWr
 	t.Helper()
 	listener := process.Listen(t)
 	r := &pushReceiver{url: "http://" + listener.Addr().String(), got: make(chan *pushed, 10_000)}
-	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, request *http.Request) {
+	server := &http.Server{Handler: r.handler(respond)}
+	go func() { _ = server.Serve(listener) }()
+	t.Cleanup(func() { _ = server.Close() })
+	return r
+}
+
+func (r *pushReceiver) handler(respond func(context.Context, http.ResponseWriter, *pushed)) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, request *http.Request) {
 		r.running.Add(1)
 		defer r.running.Add(-1)
 		p := &pushed{header: request.Header}
@@ -63,10 +70,7 @@ func newPushReceiver(t *testing.T, respond func(context.Context, http.ResponseWr
 		if r.got <- p; respond != nil {
 			respond(request.Context(), w, p)
 		}
-	})}
-	go func() { _ = server.Serve(listener) }()
-	t.Cleanup(func() { _ = server.Close() })
-	return r
+	})
 }
 
 // untilReleased returns a handler that makes each request wait for a value from the release channel.

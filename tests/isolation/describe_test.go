@@ -17,7 +17,7 @@ import (
 // The varying variable lists the random or time-dependent response fields. Only their presence is compared.
 var varying = []protoreflect.Name{
 	"create_time", "expire_time", "start_time", "secret", "token", "replaced_by", "reset_after",
-	"remaining_ttl", "cluster_id", "request_id", "since", "sent_at", "oldest_at", "due_at", "next_at", "next", "publish_time",
+	"remaining_ttl", "cluster_id", "request_id", "since", "at", "sent_at", "oldest_at", "due_at", "next_at", "next", "publish_time",
 }
 
 // ofCaller lists the fields that differ between tenants because they hold an API key ID or a request hash. Only their presence is compared.

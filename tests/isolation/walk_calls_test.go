@@ -127,7 +127,7 @@ func walkedCall(op *procedure.Op) walked {
 // The inspecting function lists the operations that the `inspect` permission allows.
 func inspecting() []string {
 	return []string{
-		"GetLock", "ListLocks", "Leader", "GetQueue", "ListQueues", "PeekMessages", "GetMessage", "GetJob", "ListJobs",
+		"GetLock", "ListLocks", "Leader", "GetQueue", "ListQueues", "PeekMessages", "ListGroups", "GetMessage", "GetJob", "ListJobs",
 		"GetSchedule", "ListSchedules", "ListRuns", "GetWorkGroup", "ListWorkGroups",
 	}
 }
