@@ -26,12 +26,8 @@ func (n *namespace) unpause(group *string) (wasPaused bool) {
 	return do[*flotillav1.UnpauseQueueResponse](n, &flotillav1.UnpauseQueueRequest{Queue: "q", Group: group}).GetWasPaused()
 }
 
-// forBothPauses runs a test for a pause of the queue, and for a pause of the group "g".
-func forBothPauses(t *testing.T, test func(t *testing.T, group *string)) {
-	t.Helper()
-	t.Run("queue", func(t *testing.T) { test(t, nil) })
-	t.Run("group", func(t *testing.T) { test(t, new("g")) })
-}
+// bothPauses returns the arguments of namespace.pause for the queue, and for the group "g".
+func bothPauses() map[string]*string { return map[string]*string{"queue": nil, "group": new("g")} }
 
 // requireRejected requires that a request fails with the given reason, and changes nothing.
 func (n *namespace) requireRejected(t *testing.T, req proto.Message, reason flotillav1.Reason) {
@@ -44,42 +40,44 @@ func (n *namespace) requireRejected(t *testing.T, req proto.Message, reason flot
 
 func TestPauseStopsDeliveriesButNotSendsOrAcknowledgments(t *testing.T) {
 	t.Parallel()
-	forBothPauses(t, func(t *testing.T, group *string) {
-		n := newNamespace(t, nil)
-		n.send(of("g", "acked", "nacked", "waits")...)
-		running := n.receive("q", 2)
-		first := n.pause(group)
-		require.False(t, first.GetAlreadyPaused())
-		require.Equal(t, "ann", first.GetPause().GetBy())
-		require.Equal(t, "incident", first.GetPause().GetReason())
-		require.EqualValues(t, n.Time, first.GetPause().GetAt().AsTime().UnixMilli())
-		again := n.pause(group)
-		require.True(t, again.GetAlreadyPaused())
-		require.True(t, proto.Equal(first.GetPause(), again.GetPause()))
+	for kind, group := range bothPauses() {
+		t.Run(kind, func(t *testing.T) {
+			n := newNamespace(t, nil)
+			n.send(of("g", "acked", "nacked", "waits")...)
+			running := n.receive("q", 2)
+			first := n.pause(group)
+			require.False(t, first.GetAlreadyPaused())
+			require.Equal(t, "ann", first.GetPause().GetBy())
+			require.Equal(t, "incident", first.GetPause().GetReason())
+			require.EqualValues(t, n.Time, first.GetPause().GetAt().AsTime().UnixMilli())
+			again := n.pause(group)
+			require.True(t, again.GetAlreadyPaused())
+			require.True(t, proto.Equal(first.GetPause(), again.GetPause()))
 
-		require.Zero(t, n.ack(running[0]))
-		n.nack(0, false, running[1])
-		n.send(of("g", "new")...)
-		require.Zero(t, n.Woken)
-		require.False(t, n.awaits())
-		response := n.prefetch(1, 5)
-		require.Empty(t, response.GetMessages())
-		require.False(t, response.GetMayPrefetch())
-		require.False(t, n.described().GetQueue().GetAtLimit())
-		require.Equal(t, "nacked waits new", bodies(n.peek("q")))
-		require.NotNil(t, n.described().GetQueue().GetOldestAt())
+			require.Zero(t, n.ack(running[0]))
+			n.nack(0, false, running[1])
+			n.send(of("g", "new")...)
+			require.Zero(t, n.Woken)
+			require.False(t, n.awaits())
+			response := n.prefetch(1, 5)
+			require.Empty(t, response.GetMessages())
+			require.False(t, response.GetMayPrefetch())
+			require.False(t, n.described().GetQueue().GetAtLimit())
+			require.Equal(t, "nacked waits new", bodies(n.peek("q")))
+			require.NotNil(t, n.described().GetQueue().GetOldestAt())
 
-		require.True(t, n.unpause(group))
-		require.Equal(t, 3, n.Woken)
-		require.False(t, n.unpause(group))
-		response = n.prefetch(5, 0)
-		require.Equal(t, "nacked waits new", bodies(response.GetMessages()))
-		require.True(t, response.GetMayPrefetch())
-		n.ack(response.GetMessages()...)
-		n.pass(time.Hour)
-		require.Empty(t, n.Rows)
-		require.Empty(t, n.Timers)
-	})
+			require.True(t, n.unpause(group))
+			require.Equal(t, 3, n.Woken)
+			require.False(t, n.unpause(group))
+			response = n.prefetch(5, 0)
+			require.Equal(t, "nacked waits new", bodies(response.GetMessages()))
+			require.True(t, response.GetMayPrefetch())
+			n.ack(response.GetMessages()...)
+			n.pass(time.Hour)
+			require.Empty(t, n.Rows)
+			require.Empty(t, n.Timers)
+		})
+	}
 }
 
 func TestPausesOfTheQueueAndOfItsGroupsAreIndependent(t *testing.T) {
@@ -101,34 +99,38 @@ func TestPausesOfTheQueueAndOfItsGroupsAreIndependent(t *testing.T) {
 
 func TestUnpauseCanRequireThePauseThatTheCallerSaw(t *testing.T) {
 	t.Parallel()
-	forBothPauses(t, func(t *testing.T, group *string) {
-		n := newNamespace(t, nil)
-		stale := &flotillav1.UnpauseQueueRequest{Queue: "q", Group: group, IfPause: n.pause(group).GetPause().GetId()}
-		do[*flotillav1.UnpauseQueueResponse](n, stale)
-		n.requireRejected(t, stale, flotillav1.Reason_REASON_VERSION_MISMATCH)
-		n.pause(group)
-		n.requireRejected(t, stale, flotillav1.Reason_REASON_VERSION_MISMATCH)
-	})
+	for kind, group := range bothPauses() {
+		t.Run(kind, func(t *testing.T) {
+			n := newNamespace(t, nil)
+			stale := &flotillav1.UnpauseQueueRequest{Queue: "q", Group: group, IfPause: n.pause(group).GetPause().GetId()}
+			do[*flotillav1.UnpauseQueueResponse](n, stale)
+			n.requireRejected(t, stale, flotillav1.Reason_REASON_VERSION_MISMATCH)
+			n.pause(group)
+			n.requireRejected(t, stale, flotillav1.Reason_REASON_VERSION_MISMATCH)
+		})
+	}
 }
 
 func TestPausesAndStoppedGroupsDoNotEndEachOther(t *testing.T) {
 	t.Parallel()
-	forBothPauses(t, func(t *testing.T, group *string) {
-		n := newNamespace(t, &flotillav1.QueueSettings{Fifo: true, Stops: true, DeliveriesMax: 1, DeadLetterQueue: "dead"})
-		n.send(of("g", "a", "b")...)
-		n.nack(0, false, n.receive("q", 1)...)
-		n.pause(group)
-		n.unpause(group)
-		require.Empty(t, n.receive("q", 1))
-		require.Equal(t, "2 ready, 0 in flight, 0 delayed, 0 dead, 1 stopped", n.is("q"))
+	for kind, group := range bothPauses() {
+		t.Run(kind, func(t *testing.T) {
+			n := newNamespace(t, &flotillav1.QueueSettings{Fifo: true, Stops: true, DeliveriesMax: 1, DeadLetterQueue: "dead"})
+			n.send(of("g", "a", "b")...)
+			n.nack(0, false, n.receive("q", 1)...)
+			n.pause(group)
+			n.unpause(group)
+			require.Empty(t, n.receive("q", 1))
+			require.Equal(t, "2 ready, 0 in flight, 0 delayed, 0 dead, 1 stopped", n.is("q"))
 
-		n.pause(group)
-		require.True(t, do[*flotillav1.ResumeGroupResponse](n, &flotillav1.ResumeGroupRequest{Queue: "q", Group: "g"}).GetResumed())
-		require.Empty(t, n.receiveOnLease(10, ""))
-		n.unpause(group)
-		require.Positive(t, n.Woken)
-		require.Equal(t, "a", bodies(n.receive("q", 9)))
-	})
+			n.pause(group)
+			require.True(t, do[*flotillav1.ResumeGroupResponse](n, &flotillav1.ResumeGroupRequest{Queue: "q", Group: "g"}).GetResumed())
+			require.Empty(t, n.receiveOnLease(10, ""))
+			n.unpause(group)
+			require.Positive(t, n.Woken)
+			require.Equal(t, "a", bodies(n.receive("q", 9)))
+		})
+	}
 }
 
 func TestRetriedReceiveReturnsNoPausedMessage(t *testing.T) {
@@ -137,8 +139,8 @@ func TestRetriedReceiveReturnsNoPausedMessage(t *testing.T) {
 		"timeout":        func(n *namespace) { n.pass(time.Minute) },
 		"end of a lease": func(n *namespace) { n.EndLease(n.t, 1) },
 	} {
-		t.Run(name, func(t *testing.T) {
-			forBothPauses(t, func(t *testing.T, group *string) {
+		for kind, group := range bothPauses() {
+			t.Run(name+"/"+kind, func(t *testing.T) {
 				n := newNamespace(t, &flotillav1.QueueSettings{DeliveriesMax: 1, DeadLetterQueue: "dead"})
 				n.send(append(of("g", "a"), of("other", "b")...)...)
 				require.Len(t, n.receiveOnLease(2, "lost"), 2)
@@ -154,52 +156,56 @@ func TestRetriedReceiveReturnsNoPausedMessage(t *testing.T) {
 				n.unpause(group)
 				require.Equal(t, want, bodies(n.receive("q", 9)), "the only attempt was not used up")
 			})
-		})
+		}
 	}
 }
 
 func TestPauseHoldsForPushTargets(t *testing.T) {
 	t.Parallel()
-	forBothPauses(t, func(t *testing.T, group *string) {
-		n := withTarget(t, nil)
-		n.send(of("g", "probe")...)
-		n.respond(pushUnreachable, 0, n.pushed()...)
-		n.pause(group)
-		n.pass(time.Hour)
-		require.False(t, n.signalsPush())
-		require.Empty(t, n.pushed())
-		require.Empty(t, n.Timers)
-		n.unpause(group)
-		n.pass(time.Minute)
-		require.True(t, n.signalsPush())
+	for kind, group := range bothPauses() {
+		t.Run(kind, func(t *testing.T) {
+			n := withTarget(t, nil)
+			n.send(of("g", "probe")...)
+			n.respond(pushUnreachable, 0, n.pushed()...)
+			n.pause(group)
+			n.pass(time.Hour)
+			require.False(t, n.signalsPush())
+			require.Empty(t, n.pushed())
+			require.Empty(t, n.Timers)
+			n.unpause(group)
+			n.pass(time.Minute)
+			require.True(t, n.signalsPush())
 
-		sync := &internalv1.SyncPushRequest{Queue: "q", Limit: 1, WeightMax: 100, RequestId: "lost"}
-		require.Equal(t, "probe", bodies(do[*internalv1.SyncPushResponse](n, sync).GetMessages()))
-		n.pause(group)
-		require.Empty(t, do[*internalv1.SyncPushResponse](n, sync).GetMessages())
-	})
+			sync := &internalv1.SyncPushRequest{Queue: "q", Limit: 1, WeightMax: 100, RequestId: "lost"}
+			require.Equal(t, "probe", bodies(do[*internalv1.SyncPushResponse](n, sync).GetMessages()))
+			n.pause(group)
+			require.Empty(t, do[*internalv1.SyncPushResponse](n, sync).GetMessages())
+		})
+	}
 }
 
 func TestPauseLastsUntilTheQueueIsRemoved(t *testing.T) {
 	t.Parallel()
-	forBothPauses(t, func(t *testing.T, group *string) {
-		n := newNamespace(t, nil)
-		n.pause(group)
-		n.pass(24 * time.Hour)
-		n.set(&flotillav1.QueueSettings{InFlightMax: 5})
-		n.set(nil)
-		n.send(of("g", "purged")...)
-		do[*flotillav1.PurgeQueueResponse](n, &flotillav1.PurgeQueueRequest{Queue: "q"})
-		n.pass(24 * time.Hour)
-		n.send(of("g", "a")...)
-		require.Empty(t, n.receive("q", 1))
-		require.True(t, n.pause(group).GetAlreadyPaused())
+	for kind, group := range bothPauses() {
+		t.Run(kind, func(t *testing.T) {
+			n := newNamespace(t, nil)
+			n.pause(group)
+			n.pass(24 * time.Hour)
+			n.set(&flotillav1.QueueSettings{InFlightMax: 5})
+			n.set(nil)
+			n.send(of("g", "purged")...)
+			do[*flotillav1.PurgeQueueResponse](n, &flotillav1.PurgeQueueRequest{Queue: "q"})
+			n.pass(24 * time.Hour)
+			n.send(of("g", "a")...)
+			require.Empty(t, n.receive("q", 1))
+			require.True(t, n.pause(group).GetAlreadyPaused())
 
-		do[*flotillav1.PurgeQueueResponse](n, &flotillav1.PurgeQueueRequest{Queue: "q", Remove: true})
-		n.send(of("g", "b")...)
-		require.Equal(t, "b", bodies(n.receive("q", 1)))
-		n.requireNothingLeft()
-	})
+			do[*flotillav1.PurgeQueueResponse](n, &flotillav1.PurgeQueueRequest{Queue: "q", Remove: true})
+			n.send(of("g", "b")...)
+			require.Equal(t, "b", bodies(n.receive("q", 1)))
+			n.requireNothingLeft()
+		})
+	}
 }
 
 func TestPausedAndLimitedDeadLettersCanBeInspectedAndRedriven(t *testing.T) {

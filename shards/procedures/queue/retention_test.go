@@ -58,8 +58,8 @@ func TestPausedTimeDoesNotCountTowardRetention(t *testing.T) {
 		"due after the pause":     {sendDelayed(330 * time.Second), nothing, retention + 10*time.Second},
 		"replaced during a pause": {func(n *namespace) { n.send(replacing()) }, func(n *namespace) { n.send(replacing()) }, retention},
 	} {
-		t.Run(name, func(t *testing.T) {
-			forBothPauses(t, func(t *testing.T, group *string) {
+		for kind, group := range bothPauses() {
+			t.Run(name+"/"+kind, func(t *testing.T) {
 				n := withRetention(t, false)
 				c.before(n)
 				n.pass(20 * time.Second)
@@ -71,7 +71,7 @@ func TestPausedTimeDoesNotCountTowardRetention(t *testing.T) {
 				n.requireExpiresIn(c.left - 10*time.Second)
 				n.requireNothingLeft()
 			})
-		})
+		}
 	}
 }
 
