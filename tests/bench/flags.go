@@ -93,6 +93,7 @@ func parseOptions(args []string, usage io.Writer) (harness.Options, error) {
 	f.BoolVar(&o.SQS, "sqs", false, "also measure SQS's protocol with AWS's SDK for Go, beside the API")
 	f.StringVar(&o.WorstCases, "worst-cases", "", "also measure a quiet tenant beside the most expensive requests and timers: all, or a list of cases")
 	f.IntVar(&o.QueueDepth, "queue-depth", 0, "also measure the cost of a backlog of this many messages, and what a quiet group notices of a busy one")
+	f.IntVar(&o.QueueGroups, "queue-groups", 0, "also measure listing this many message groups, and a quiet group beside one with ten times as many messages")
 	f.IntVar(&o.Services, "services", 0, "also measure a registry with this many instances of 100 services: how fast a change reaches 1,000 watchers, and its DNS front")
 	f.DurationVar(&o.Balancer, "balancer", 0, "also count the failed calls of the HTTP load balancer with a dead zone and with silent instances, for this long in each case")
 	f.IntVar(&o.Kubernetes, "kubernetes", 0, "also simulate the etcd load of a Kubernetes cluster with this many nodes on both servers")
@@ -159,7 +160,7 @@ func validate(o *harness.Options) error {
 	if o.Nodes != 1 && o.Nodes != 3 {
 		errs = append(errs, errors.New("-nodes must be 1 or 3"))
 	}
-	if o.Nodes > 1 && (o.Restart || o.Compaction > 0 || o.Namespaces > 0 || o.Tenants > 0 || o.Neighbours > 0 || o.Leases > 0 || o.Waiters > 0 || o.Watchers > 0 || o.Queues || o.SQS || o.QueueDepth > 0 || o.Services > 0 || o.Kubernetes > 0 || o.Watches > 0 || o.IdleWatches > 0) {
+	if o.Nodes > 1 && (o.Restart || o.Compaction > 0 || o.Namespaces > 0 || o.Tenants > 0 || o.Neighbours > 0 || o.Leases > 0 || o.Waiters > 0 || o.Watchers > 0 || o.Queues || o.SQS || o.QueueDepth > 0 || o.QueueGroups > 0 || o.Services > 0 || o.Kubernetes > 0 || o.Watches > 0 || o.IdleWatches > 0) {
 		errs = append(errs, errors.New("-nodes goes with -workloads alone"))
 	}
 	if o.PlotsFrom != "" && o.PlotsDir == "" {

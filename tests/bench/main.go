@@ -136,6 +136,7 @@ func scenarios(b *harness.Bench) []scenario {
 		{o.Push.Steps != nil, push.New(b).Measure},
 		{o.SQS, queues.New(b).MeasureSQS},
 		{o.QueueDepth > 0, queues.New(b).MeasureQueueDepth},
+		{o.QueueGroups > 0, queues.New(b).MeasureQueueGroups},
 		{o.Services > 0, services.New(b).Measure},
 		{o.Balancer > 0, services.New(b).MeasureBalancer},
 		{o.Kubernetes > 0, kubernetes.New(b).Measure},

@@ -52,6 +52,7 @@ type Options struct {
 	Queues        bool
 	SQS           bool
 	QueueDepth    int
+	QueueGroups   int
 	WorstCases    string
 	Services      int
 	Balancer      time.Duration

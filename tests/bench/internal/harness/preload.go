@@ -69,12 +69,22 @@ func InParallel(ctx context.Context, goroutines, n int, do func(context.Context,
 
 // FillQueue sends at least count messages with the given delivery delay, in batches of up to 1,000.
 func (b *Bench) FillQueue(ctx context.Context, q *flotilla.Queue, count int, delay time.Duration) error {
+	return b.fill(ctx, q, count, func(int) flotilla.NewMessage { return flotilla.NewMessage{Delay: delay} })
+}
+
+// FillGroups is like FillQueue, but sends each message to the group that its number selects.
+func (b *Bench) FillGroups(ctx context.Context, q *flotilla.Queue, count int, group func(i int) string) error {
+	return b.fill(ctx, q, count, func(i int) flotilla.NewMessage { return flotilla.NewMessage{Group: group(i)} })
+}
+
+func (b *Bench) fill(ctx context.Context, q *flotilla.Queue, count int, message func(i int) flotilla.NewMessage) error {
 	b.Progress.Begin("fill a queue", count, "messages")
 	defer b.Progress.End()
-	return InParallel(ctx, 4, (count+999)/1000, func(ctx context.Context, _ int) error {
+	return InParallel(ctx, 4, (count+999)/1000, func(ctx context.Context, batch int) error {
 		messages := make([]flotilla.NewMessage, min(count, 1000))
 		for i := range messages {
-			messages[i] = flotilla.NewMessage{Body: RandomBytes(QueueValueBytes), Delay: delay}
+			messages[i] = message(1000*batch + i)
+			messages[i].Body = RandomBytes(QueueValueBytes)
 		}
 		_, err := q.SendAll(ctx, messages...)
 		b.Progress.Add(len(messages))

@@ -24,6 +24,7 @@ const (
 	groupConsumers = 64
 	// busyBacklog is the constant backlog of the busy group.
 	busyBacklog = 5000
+	busyGroup   = "busy"
 	quietEvery  = 20 * time.Millisecond
 )
 
@@ -59,12 +60,15 @@ func (b *Scenario) MeasureQueueDepth(ctx context.Context) error {
 		return err
 	}
 	r.Empty = u.Memory
-	if r.QuietP95, err = quietGroup(ctx, ns.Queue("quiet"), false); err != nil {
+	alone, err := quietGroup(ctx, ns.Queue("quiet"), false)
+	if err != nil {
 		return err
 	}
-	if r.BesideP95, err = quietGroup(ctx, ns.Queue("noisy"), true); err != nil {
+	beside, err := quietGroup(ctx, ns.Queue("noisy"), true)
+	if err != nil {
 		return err
 	}
+	r.QuietP95, r.BesideP95 = milliseconds(alone, 95), milliseconds(beside, 95)
 	shallow, deep := ns.Queue("shallow"), ns.Queue("deep")
 	if err := b.FillQueue(ctx, deep, r.Messages, 0); err != nil {
 		return err
@@ -114,13 +118,13 @@ func milliseconds(list []time.Duration, percent int) float64 {
 	return float64(harness.Percentile(list, percent)) / float64(time.Millisecond)
 }
 
-// quietGroup sends one group's messages at a low rate, and returns the p95 of their wait times. If busy is set, another group
-// keeps busyBacklog messages queued.
-func quietGroup(ctx context.Context, q *flotilla.Queue, busy bool) (p95 float64, err error) {
+// quietGroup sends one group's messages at a low rate, and returns their wait times. If busy is set, busyGroup keeps busyBacklog
+// more messages queued than it had before.
+func quietGroup(ctx context.Context, q *flotilla.Queue, busy bool) (waits []time.Duration, err error) {
 	working, stop := context.WithTimeout(ctx, groupSlice)
 	defer stop()
+	began := time.Now().UnixNano()
 	var mu sync.Mutex
-	var waits []time.Duration
 	var left atomic.Int64 // the busy group's backlog
 	var failed atomic.Pointer[error]
 	fail := func(err error) {
@@ -132,13 +136,12 @@ func quietGroup(ctx context.Context, q *flotilla.Queue, busy bool) (p95 float64,
 	var all sync.WaitGroup
 	all.Go(func() {
 		fail(q.Consume(working, func(ctx context.Context, m *flotilla.Message) error {
-			if m.Group == "quiet" {
-				sent, _ := strconv.ParseInt(string(m.Body), 10, 64)
+			if m.Group == busyGroup {
+				left.Add(-1)
+			} else if sent, _ := strconv.ParseInt(string(m.Body), 10, 64); sent >= began { // an earlier round may have left a message
 				mu.Lock()
 				waits = append(waits, time.Duration(time.Now().UnixNano()-sent))
 				mu.Unlock()
-			} else {
-				left.Add(-1)
 			}
 			return harness.Wait(ctx, groupWork)
 		}, &flotilla.ConsumeOptions{Concurrency: groupConsumers}))
@@ -153,7 +156,7 @@ func quietGroup(ctx context.Context, q *flotilla.Queue, busy bool) (p95 float64,
 				messages := make([]flotilla.NewMessage, 500)
 				left.Add(int64(len(messages)))
 				for i := range messages {
-					messages[i] = flotilla.NewMessage{Body: harness.RandomBytes(harness.QueueValueBytes), Group: "busy"}
+					messages[i] = flotilla.NewMessage{Body: harness.RandomBytes(harness.QueueValueBytes), Group: busyGroup}
 				}
 				_, err := q.SendAll(working, messages...)
 				fail(err)
@@ -166,7 +169,7 @@ func quietGroup(ctx context.Context, q *flotilla.Queue, busy bool) (p95 float64,
 	}
 	all.Wait()
 	if err := failed.Load(); err != nil {
-		return 0, *err
+		return nil, *err
 	}
-	return milliseconds(waits, 95), nil
+	return waits, nil
 }

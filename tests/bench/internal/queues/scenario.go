@@ -1,4 +1,4 @@
-// Package queues measures queues: -queues, -sqs and -queue-depth.
+// Package queues measures queues: -queues, -sqs, -queue-depth and -queue-groups.
 package queues
 
 import "github.com/flotillakv/flotilla/tests/bench/internal/harness"
@@ -11,9 +11,10 @@ type Scenario struct {
 
 // report is this package's part of the -json output.
 type report struct {
-	SQS        []sqsResult       `json:"sqs,omitempty"`
-	Queues     []*queuesResult   `json:"queues,omitempty"`
-	QueueDepth *queueDepthResult `json:"queue_depth,omitempty"`
+	SQS         []sqsResult        `json:"sqs,omitempty"`
+	Queues      []*queuesResult    `json:"queues,omitempty"`
+	QueueDepth  *queueDepthResult  `json:"queue_depth,omitempty"`
+	QueueGroups *queueGroupsResult `json:"queue_groups,omitempty"`
 }
 
 // New creates a Scenario whose results are included in the report of b.
