@@ -24,6 +24,8 @@ type queueGroupsResult struct {
 	// IdleP99 is the p99 wait of a quiet group in an otherwise empty queue. BesideP99 is its wait beside one group with Messages.
 	IdleP99   float64 `json:"idle_p99_ms"`
 	BesideP99 float64 `json:"beside_p99_ms"`
+	// LimitedP99 is its wait once the large group is limited to half of the handlers.
+	LimitedP99 float64 `json:"limited_p99_ms"`
 	// Even is the time to list Groups of equal size, which is the worst case. Skewed is that time once a few groups are much larger.
 	Even   listTimes `json:"list_even"`
 	Skewed listTimes `json:"list_skewed"`
@@ -53,28 +55,35 @@ func (b *Scenario) MeasureQueueGroups(ctx context.Context) error {
 	messages := harness.Thousands(float64(r.Messages))
 	fmt.Fprintf(b.Out, "\na quiet group's messages wait: p99 %.2f ms alone, %.2f ms beside a group with %s messages (%.2fx)\n",
 		r.IdleP99, r.BesideP99, messages, r.BesideP99/r.IdleP99)
+	fmt.Fprintf(b.Out, "once that group is limited to half of the handlers: p99 %.2f ms (%.2fx)\n", r.LimitedP99, r.LimitedP99/r.IdleP99)
 	fmt.Fprintf(b.Out, "list the largest of %s groups with %s messages: %s if all are equal, %s if %d are much larger\n",
 		harness.Thousands(float64(r.Groups)), messages, r.Even, r.Skewed, listedGroups)
 	return nil
 }
 
-// measureQuietGroup alternates between an idle queue and one whose large group keeps all consumers busy.
+// measureQuietGroup alternates between an idle queue and one whose large group keeps all handlers busy, or half of them.
 func (b *Scenario) measureQuietGroup(ctx context.Context, ns *flotilla.Namespace, r *queueGroupsResult) error {
 	idle, noisy := ns.Queue("idle"), ns.Queue("noisy")
 	if err := b.FillGroups(ctx, noisy, r.Messages, func(int) string { return busyGroup }); err != nil {
 		return err
 	}
-	var waits [2][]time.Duration
+	var waits [3][]time.Duration
 	for range b.Opts.Rounds {
-		for i, q := range []*flotilla.Queue{idle, noisy} {
-			more, err := quietGroup(ctx, q, q == noisy)
+		for i, phase := range []struct {
+			q     *flotilla.Queue
+			limit int
+		}{{idle, 0}, {noisy, 0}, {noisy, groupConsumers / 2}} {
+			if _, err := phase.q.SetGroupLimits(ctx, busyGroup, flotilla.GroupLimitsChange{InFlightMax: &phase.limit}); err != nil {
+				return err
+			}
+			more, err := quietGroup(ctx, phase.q, phase.q == noisy)
 			if err != nil {
 				return err
 			}
 			waits[i] = append(waits[i], more...)
 		}
 	}
-	r.IdleP99, r.BesideP99 = milliseconds(waits[0], 99), milliseconds(waits[1], 99)
+	r.IdleP99, r.BesideP99, r.LimitedP99 = milliseconds(waits[0], 99), milliseconds(waits[1], 99), milliseconds(waits[2], 99)
 	return nil
 }
 
