@@ -199,6 +199,7 @@ func (q *queue) relist() {
 // the end, and otherwise sets a timer of the given kind to continue.
 func (q *queue) wakeLanes(timer byte, from laneID) (done bool) {
 	q.change()
+	q.groupLimitsChanged = true
 	for looked := 0; !q.sliceDone(looked); looked++ {
 		l := q.laneFrom(from)
 		if l == nil {

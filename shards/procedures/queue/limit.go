@@ -141,7 +141,7 @@ func (q *queue) saveCapacity() int {
 	}
 	q.Room.Left = q.left()
 	left := q.GetRoom().GetLeft()
-	if q.GetSettings().GetFifo() || q.limitsGroups() { // some waiting messages may be blocked by their group
+	if q.GetSettings().GetFifo() || q.limitsGroups() || q.groupLimitsChanged { // waiting messages may have been blocked by their group
 		return int(min(uint64(q.arrived)+q.allowed.opened(left), left))
 	}
 	told := min(q.allowed.left, q.allowed.waited)

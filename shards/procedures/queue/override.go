@@ -105,6 +105,7 @@ func (q *queue) cacheOverride(group string, o *internalv1.QueueOverride) {
 // changeOverride edits a group's override, and deletes it if nothing is left. Saving the queue then applies it to the group's lanes.
 func (q *queue) changeOverride(group string, edit func(*internalv1.QueueOverride)) {
 	q.group(group) // records the capacity before the change
+	q.groupLimitsChanged = true
 	o := q.override(group)
 	if o == nil {
 		if q.GetOverrides() == 0 {

@@ -111,3 +111,31 @@ func TestInvalidControlRequestsAreRejected(t *testing.T) {
 		require.Error(t, machine.OpOf(req).Check(req), "%v", req)
 	}
 }
+
+// Without group limits, a queue with its own limit assumes that receivers were signaled for every ready message that fits in it.
+func TestRemovingTheLastGroupLimitWakesReceiversOfALimitedQueue(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct{ hold, release func(*namespace) }{
+		"pause":    {func(n *namespace) { n.pause(new("g")) }, func(n *namespace) { n.unpause(new("g")) }},
+		"override": {func(n *namespace) { n.limit("g", 1, 0) }, func(n *namespace) { n.limit("g", 0, 0) }},
+		"setting": {
+			func(n *namespace) { n.set(&flotillav1.QueueSettings{InFlightMax: 10, GroupInFlightMax: 1}) },
+			func(n *namespace) {
+				n.set(&flotillav1.QueueSettings{InFlightMax: 10})
+				n.pass(0)
+			},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newNamespace(t, &flotillav1.QueueSettings{InFlightMax: 10})
+			n.send(of("g", "running", "a", "b")...)
+			n.receive("q", 1)
+			test.hold(n)
+			n.pass(0)
+			require.False(t, n.awaits())
+			test.release(n)
+			require.Equal(t, 2, n.Woken)
+			require.Equal(t, "a b", bodies(n.receive("q", 9)))
+		})
+	}
+}

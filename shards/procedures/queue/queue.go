@@ -43,6 +43,8 @@ type queue struct {
 	unsavedJob *job
 	// arrived is the number of messages that became available during this operation.
 	arrived int
+	// groupLimitsChanged is true if the operation applies changed group limits. It may have removed the last of them.
+	groupLimitsChanged bool
 	// buried is the total size in bytes of the messages that this receive has moved to the dead-letter queue because they had
 	// used up their deliveries.
 	buried  int
