@@ -6,10 +6,10 @@ import { clock } from "./format.js";
 import { Navigation } from "./navigation.js";
 import { StatusPage } from "./pages/status/page.js";
 import { isAllowed, type PageEntry, pages } from "./pages.js";
-import { outage, usePoll } from "./poll.js";
+import { read, stale, usePoll } from "./poll.js";
 import { go, href, pageName } from "./route.js";
-import { api, audience, ended, identity, resuming, sessionProblem, signOut } from "./session.js";
-import { SignIn, SignInAgain, Unconfirmed } from "./sign-in.js";
+import { audience, ended, identity, resuming, sessionProblem, signOut } from "./session.js";
+import { SignIn, SignInAgain, signInAgain } from "./sign-in.js";
 import { changeTheme, dark } from "./theme.js";
 import { Acts } from "./ui/act.js";
 import { Icon } from "./ui/icon.js";
@@ -19,10 +19,12 @@ import { Badge, Name } from "./ui/values.js";
 export function App() {
   const main = useRef<HTMLElement>(null);
   const who = identity.value;
-  if (who === undefined && audience === "operators" && pageName.value === "status") {
+  if ((who === undefined || ended.value) && audience === "operators" && pageName.value === "status") {
     // Signing in requires a quorum, so this page works without it.
     return (
       <main class="signed-out stack">
+        {ended.value && <Notice tone="warn">Your session has ended. The status is still updated, but it names no tenants.</Notice>}
+        <Stale />
         <StatusPage />
         <a href={href("")}>Sign in</a>
       </main>
@@ -71,9 +73,8 @@ export function App() {
       </header>
       <Navigation pages={allowed} current={page} />
       <main ref={main} tabIndex={-1}>
-        <Outage />
+        <Stale />
         <LinkRefused />
-        <Unconfirmed />
         <Content key={`${who.name} ${namespace.value} ${page?.name}`} page={page} />
       </main>
       <Acts />
@@ -116,10 +117,13 @@ function Content({ page }: { page: PageEntry | undefined }) {
 }
 
 function Pulse() {
-  if (ended.value || outage.value !== undefined) {
-    return <Badge tone="bad">{ended.value ? "Signed out" : "Disconnected"}</Badge>;
+  if (ended.value) {
+    return <Badge tone="bad">Signed out</Badge>;
   }
-  return sessionProblem.value === undefined ? <span class="pulse">Live</span> : <Badge tone="warn">Suspended</Badge>;
+  if (sessionProblem.value !== undefined) {
+    return <Badge tone="warn">Suspended</Badge>;
+  }
+  return stale.value ? <Badge tone="bad">{stale.value.reason ? "Stale" : "Disconnected"}</Badge> : <span class="pulse">Live</span>;
 }
 
 function LinkRefused() {
@@ -135,14 +139,26 @@ function LinkRefused() {
   );
 }
 
-function Outage() {
+/** Stale is the banner for data that is out of date. A suspended session gets no modal dialog, because it may recover. */
+function Stale() {
+  const { since, reason } = stale.value ?? {};
+  const problem = reason === undefined ? "The cluster has not responded" : "This page has not been fully updated";
   return (
     <div class="outage" role="status">
-      {outage.value !== undefined && (
+      {sessionProblem.value !== undefined && !ended.value && (since === undefined || reason !== undefined) ? (
         <Notice tone="warn">
-          <strong>The cluster has not responded since {clock(outage.value)}.</strong> This data may be stale. The page will reconnect
-          automatically.
+          <strong>Your session is suspended:</strong> {sessionProblem.value}. This data may be stale. {resuming.value}{" "}
+          <button type="button" onClick={signInAgain}>
+            Sign in again
+          </button>
         </Notice>
+      ) : (
+        since !== undefined && (
+          <Notice tone="warn">
+            <strong>{`${problem} since ${clock(since)}.`}</strong> This data may be stale.{" "}
+            {reason ? `Reason: ${reason}` : "The page will reconnect automatically."}
+          </Notice>
+        )
       )}
     </div>
   );
@@ -154,7 +170,7 @@ function Outage() {
  */
 function Namespaces({ page }: { page: string }) {
   const { value: listed } = usePoll(
-    async (signal) => (may("admin") ? api.unary(TenantService.method.listNamespaces, { pageSize: 200 }, { signal }) : undefined),
+    async (signal) => (may("admin") ? read(TenantService.method.listNamespaces, { pageSize: 200 }, signal) : undefined),
     [],
     { everyMs: 60_000 },
   );

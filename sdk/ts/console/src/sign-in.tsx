@@ -1,6 +1,6 @@
 import { useSignal } from "@preact/signals";
 import { href, pageName, param } from "./route.js";
-import { audience, ended, identity, lastTenant, resuming, sessionProblem, signIn, signOut } from "./session.js";
+import { audience, identity, lastTenant, resuming, sessionProblem, signIn, signOut } from "./session.js";
 import { signedInElsewhere, startSSO } from "./sso.js";
 import { Dialog } from "./ui/dialog.js";
 import { TextField } from "./ui/form.js";
@@ -34,6 +34,7 @@ export function SignInAgain() {
       </p>
       {sessionProblem.value !== undefined && <p class="quiet small">Reason: {sessionProblem.value}.</p>}
       <Methods device={false} />
+      {audience === "operators" && <a href={href("status")}>View the cluster status, which needs no sign-in</a>}
       <button type="button" onClick={signOut}>
         Sign out and discard drafts
       </button>
@@ -41,25 +42,11 @@ export function SignInAgain() {
   );
 }
 
-/** Unconfirmed offers a new sign-in while the provider cannot confirm the session. It is not modal, because the session may recover. */
-export function Unconfirmed() {
-  if (sessionProblem.value === undefined || ended.value) {
-    return null;
-  }
-  const again = () =>
-    startSSO(audience === "tenants" ? (identity.value?.name ?? "") : "", { userCode: undefined, newTab: true }).catch((error: Error) => {
-      resuming.value = error.message;
-    });
-  return (
-    <div class="outage">
-      <Notice tone="warn">
-        <strong>Your session is suspended:</strong> {sessionProblem.value}. This data may be stale. {resuming.value}{" "}
-        <button type="button" onClick={again}>
-          Sign in again
-        </button>
-      </Notice>
-    </div>
-  );
+/** signInAgain starts single sign-on in a new tab, so that this one keeps its drafts. */
+export function signInAgain(): void {
+  startSSO(audience === "tenants" ? (identity.value?.name ?? "") : "", { userCode: undefined, newTab: true }).catch((error: Error) => {
+    resuming.value = error.message;
+  });
 }
 
 function Methods({ device }: { device: boolean }) {

@@ -27,6 +27,7 @@ it("lists, pages and filters a tenant's audit entries by keyboard, and survives 
   const page = await open(t, "#/audit");
   const table = page.getByRole("table", { name: "Audit log" });
   await table.getByText(formula).waitFor();
+  await table.getByText('API key "billing" created').waitFor();
   await press(page, page.getByRole("button", { name: "Next" }));
   await table.getByText("created with the plan").waitFor();
   assert.doesNotMatch(await table.innerText(), /neighbor/);

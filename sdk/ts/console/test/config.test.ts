@@ -3,6 +3,7 @@ import { it } from "node:test";
 import { createClient } from "@flotilla/client";
 import type { Page } from "playwright-core";
 import { cluster, inspect, open, overOutage, press, setUp, signIn } from "./rig.js";
+import { User } from "./user.js";
 
 const limits = (orders: number, region = "eu") =>
   `# What the shop takes\norders_max: ${orders}\nretries: 3\ntimeout: 5s\nqueue: mails\nregion: ${region}\n`;
@@ -78,7 +79,7 @@ it("does not roll back over a version that the user has not seen", async (t) => 
   const line = await page.locator("dialog .command code").innerText();
   await configs.publish("raced", "3");
   await button(page, "Roll back").click();
-  await page.getByText("has just published version 3").waitFor();
+  await page.getByText("This has changed since you opened the dialog").waitFor();
   await assert.rejects(cluster.shell(line));
   assert.equal(await served("raced"), "3");
   await cluster.shell(line.replace("--expect 2", "--expect 3"));
@@ -164,6 +165,7 @@ it("keeps a draft through token expiry, navigation, an outage and a rejection", 
   await page.keyboard.press("Escape");
   await text(page).fill('{"half": "and whole"}');
   await button(page, "Review and publish").click();
+  await button(page, "Publish").waitFor();
   await overOutage(page, () => button(page, "Publish").click());
   // The call is retried automatically for a while. If the node starts too late, the dialog shows an error and the user retries.
   const published = page.getByText("version 2 is served");
@@ -192,4 +194,61 @@ it("creates a document, and shows an equivalent CLI command for any content", as
   await cluster.shell(await page.evaluate(() => navigator.clipboard.readText()));
   const made = await cluster.client.namespace("other").configs.get(name);
   assert.deepEqual([made?.text(), made?.comment], [typed, "--help 'me'"]);
+});
+
+it("compares a draft with the served version, and keeps its audience after a colleague aborts the rollout", async (t) => {
+  const { configs } = cluster.client;
+  const labels = { ring: "a=b,c" };
+  await configs.publish("aborted", limits(100), yaml);
+  const version = await configs.publish("aborted", limits(900), { ...yaml, rollout: { percent: 10, labels } });
+  const user = new User(await open(t, "#/config?name=aborted"));
+  await user.click("Edit");
+  await user.type("Document content", limits(900, "us"));
+  await user.click("Review and publish");
+  await user.dialog.locator("ins", { hasText: "orders_max: 900" }).waitFor();
+  await cluster.shell("flotilla config rollout aborted --abort");
+  await user.click("Publish");
+  await user.sees("This has changed since you opened the dialog");
+  await user.submit("Cancel");
+
+  await user.sees("The rollout has ended since you started editing.");
+  await user.click("Review and publish");
+  await user.dialog.locator("del", { hasText: "orders_max: 100" }).waitFor();
+  await user.runCommand();
+  assert.deepEqual((await configs.info("aborted"))?.rollout, { version: version + 1n, percent: 10, labels });
+  assert.equal(await served("aborted"), limits(100));
+  await user.sees("The stored version already matches your draft.");
+});
+
+it("does not merge the content of an aborted rollout into a draft", async (t) => {
+  const { configs } = cluster.client;
+  await configs.publish("merged", limits(100), yaml);
+  const user = new User(await open(t, "#/config?name=merged"));
+  await user.click("Edit");
+  await user.type("Document content", limits(100, "us"));
+  await configs.publish("merged", limits(900), { ...yaml, rollout: { percent: 10 } });
+  await cluster.shell("flotilla config rollout merged --abort");
+  await user.sees("Its rollout was aborted.");
+  await user.click("Merge their changes");
+  assert.equal(await text(user.page).inputValue(), limits(100, "us"));
+});
+
+it("widens only the rollout that the user saw", async (t) => {
+  const { configs } = cluster.client;
+  const labels = { ring: "canary" };
+  await configs.publish("widened", "1");
+  const version = await configs.publish("widened", "2", { rollout: { percent: 10, labels } });
+  const user = new User(await open(t, "#/config?name=widened"), "keyboard");
+  await user.click("Widen…");
+  await user.type("Rollout percentage", "20");
+  await inspect(user.page, "config-widen");
+  await cluster.shell("flotilla config rollout widened --percent 50");
+  await user.click("Set percentage");
+  await user.sees("This has changed since you opened the dialog");
+  await user.submit("Cancel");
+  await user.sees("is served to 50 %");
+  await user.click("Widen…");
+  await user.type("Rollout percentage", "75");
+  await user.submit("Set percentage");
+  assert.deepEqual((await configs.info("widened"))?.rollout, { version, percent: 75, labels });
 });

@@ -70,7 +70,7 @@ it("does not overwrite or delete a version that the user has not seen", async (t
   await kv.put("taken", "newer");
   await user.type("Type taken to continue", "taken");
   await user.click("Delete key");
-  await user.sees("nothing was deleted");
+  await user.sees("This has changed since you opened the dialog");
   await assert.rejects(user.runCommand(), /revision/);
   assert.equal(await stored("taken"), "newer");
 });
@@ -153,7 +153,7 @@ it("promotes or aborts only the rollout that the user saw", async (t) => {
   await user.click("Promote…");
   await configs.publish(odd, "[3]", { rollout, replacesRollout: 2n });
   await user.click("Promote to all clients");
-  await user.sees("Someone else has ended the rollout of version 2, and version 3 is being rolled out.");
+  await user.sees("This has changed since you opened the dialog");
   await assert.rejects(user.runCommand(), /rolled out/);
   await user.sees("Version 3 is served to 10 %");
   await user.click("Abort…");

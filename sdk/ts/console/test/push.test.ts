@@ -38,6 +38,12 @@ it("shows a push target's health and attempts, and tests, pauses and resumes it 
   status = 200;
   await act("Send test");
   await page.getByText(/The test succeeded/).waitFor();
+  await press(page, page.getByRole("button", { name: "Resume", exact: true }));
+  await pushTargets.set("mails", { url: `${url}/v2`, secretHeaders: { Authorization: "Bearer hunter2" }, paused: true });
+  await page.getByText(/The test succeeded/).waitFor({ state: "detached" });
+  await press(page, page.getByRole("dialog").getByRole("button", { name: "Resume", exact: true }));
+  await page.getByText("This has changed since you opened the dialog").waitFor();
+  await page.keyboard.press("Escape");
   await act("Resume");
   await acknowledged.nth(1).waitFor();
   await act("Pause");

@@ -99,12 +99,11 @@ it("pages through dead letters, redrives a single message, and redrives all mess
   await inspect(page, "queue-send-one");
   assert.match(await cluster.shell(await commandOf(page)), /^1 redriven/);
   await press(page, page.getByRole("dialog").getByRole("button", { name: "Redrive" }));
-  await page.getByText("already been redriven or deleted").waitFor();
-  await page.keyboard.press("Escape");
+  await page.getByText("1 had already left the queue.").waitFor();
   await page.getByText("11–20 of 1,012").waitFor();
   await press(page, button(page, /^Redrive \d/).nth(1));
   await press(page, page.getByRole("dialog").getByRole("button", { name: "Redrive" }));
-  await page.getByText(/Dead letter \d+ was redriven/).waitFor();
+  await page.getByText("1 dead letter was redriven.").waitFor();
   await page.getByText("11–20 of 1,011").waitFor();
   assert.deepEqual(await depths(queue), [2, 1011]);
 
@@ -117,6 +116,39 @@ it("pages through dead letters, redrives a single message, and redrives all mess
   await page.getByText("1,011 dead letters were redriven.").waitFor();
   await page.getByText("1–10 of 1,013").waitFor();
   assert.deepEqual(await depths(queue), [1013, 0]);
+});
+
+it("lists, counts and redrives only a queue's own messages in a shared dead-letter queue", async (t) => {
+  const shared = await space("shared");
+  const [mails, bills] = [shared.queue("mails"), shared.queue("bills")];
+  await Promise.all([mails, bills].map((queue) => queue.set({ deadLetterQueue: "failed" })));
+  await bury(bills, orders(120), "card declined");
+  await bury(mails, orders(3));
+  const page = await open(t, "#/queues?ns=shared&name=mails");
+  await page.getByText("1–3 of 3").waitFor();
+  await page.getByText("of 123 in its dead-letter queue").waitFor();
+  assert.equal(await page.getByText("card declined").count(), 0);
+
+  await page.getByLabel("Select all on this page").check();
+  await button(page, "Redrive selected (3)…").waitFor();
+  await button(page, /^Redrive \d/)
+    .first()
+    .click();
+  await cluster.shell(await commandOf(page));
+  await page.keyboard.press("Escape");
+  await button(page, "Redrive selected (2)…").waitFor();
+
+  await button(page, "Redrive all…").click();
+  await page.getByRole("dialog", { name: "Redrive 2 dead letters?" }).getByRole("textbox").fill("failed");
+  await page.keyboard.press("Enter");
+  await page.getByText("2 dead letters were redriven.").waitFor();
+  assert.deepEqual(
+    [await depths(mails), await depths(bills)],
+    [
+      [3, 120],
+      [0, 120],
+    ],
+  );
 });
 
 it("redrives dead letters only once if the server dies before responding", async (t) => {
@@ -200,7 +232,7 @@ it("offers only the actions that an API key allows", async (t) => {
   await page.getByRole("dialog").getByRole("button", { name: "Redrive" }).click();
   await page.getByText("1–2 of 2").waitFor();
   await button(page, "Redrive all…").click();
-  assert.match(await commandOf(page), /--to eu\/mails$/);
+  assert.match(await commandOf(page), /--source eu\/mails$/);
   await page.getByRole("textbox").fill("eu/mails/dead");
   await page.keyboard.press("Enter");
   await page.getByText("2 dead letters were redriven.").waitFor();

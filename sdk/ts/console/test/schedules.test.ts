@@ -29,9 +29,22 @@ it("pauses a schedule by keyboard, and resumes it with the displayed CLI command
   assert.equal(await isPaused("<i>launch</i>"), false);
 });
 
+it("does not pause a schedule that was replaced while the dialog was open", async (t) => {
+  const { schedules } = cluster.client;
+  await schedules.put("replaced", { cron: "0 0 1 1 *", queue: "first" });
+  const page = await open(t, "#/schedules?name=replaced");
+  await page.getByRole("button", { name: "Pause replaced" }).click();
+  await schedules.put("replaced", { cron: "0 0 1 1 *", queue: "second" });
+  await page.getByRole("button", { name: "Pause", exact: true }).click();
+  await page.getByText("This has changed since you opened the dialog").waitFor();
+  assert.equal(await isPaused("replaced"), false);
+});
+
 it("shows past and upcoming runs in a calendar", async (t) => {
   const page = await open(t, "#/schedules?name=nightly");
-  await page.getByRole("row", { name: /running manual run/ }).waitFor();
+  await page.getByRole("row", { name: / queued manual run/ }).waitFor();
+  await cluster.client.queue("reports").receive({ visibilityMs: 3_600_000 });
+  await page.getByRole("row", { name: /\d running manual run/ }).waitFor();
   assert.equal(await page.getByRole("table", { name: "Next runs" }).getByRole("row").count(), 1 + 5);
   await inspect(page, "schedule");
   await press(page, page.getByRole("button", { name: "Next month" }));

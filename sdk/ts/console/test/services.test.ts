@@ -88,6 +88,20 @@ it("shows in real time which instances are failing and why, and recovers from an
   await page.getByText("1–3 of 3").waitFor();
 });
 
+it("counts a service as down after its last instance has died", async (t) => {
+  const { registry, leases, register } = await space("dying");
+  await registry.set("configured", { keepPercent: 50 });
+  const lease = await register("plain", 2);
+  const page = await open(t, "#/services?ns=dying");
+  const down = (n: string) => page.locator(".stat", { hasText: "Services down" }).getByText(n, { exact: true }).waitFor();
+  await down("1");
+  await leases.revoke(lease);
+  await down("2");
+  await row(page, "plain").getByText("down").waitFor();
+  await register("plain", 1);
+  await down("1");
+});
+
 it("shows unusual instance IDs, health notes and metadata unchanged", async (t) => {
   const { registry, leases, register } = await space("odd");
   const markup = `<img src=x onerror="document.title='run'">`;

@@ -18,6 +18,10 @@ test("the status page reports an outage, even when signed out", async (t) => {
   const printed = JSON.parse(await cluster.shell(`flotilla status -o json --ops-url ${cluster.opsUrl} || true`));
   assert.equal(await page.getByRole("heading", lost).textContent(), printed.problems[0].summary);
 
+  // The token cannot be made to expire at this moment, so the response says that it has.
+  await page.route(/Service\//, (route) => route.fulfill({ status: 401, json: { code: "unauthenticated", message: "expired" } }));
+  await page.getByText("Your session has ended").waitFor();
+
   const visitor = await open(t, "#/", { operator: true, key: null });
   await press(visitor, visitor.getByRole("link", { name: "View the cluster status" }));
   await visitor.getByRole("heading", lost).waitFor();
@@ -28,4 +32,5 @@ test("the status page reports an outage, even when signed out", async (t) => {
   await visitor.getByText("The status is unknown").waitFor();
   await Promise.all(cluster.nodes.map((node) => node.start()));
   await visitor.getByText("2 of 2 available").waitFor();
+  await page.getByText("2 of 2 available").waitFor();
 });

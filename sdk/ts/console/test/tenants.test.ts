@@ -15,7 +15,9 @@ setUp({ flags: ["--data-shards", "3"] }, async () => {
   assert.equal(created.status, 200);
   await cluster.client.tenant.createNamespaces(Array.from({ length: 12 }, (_, i) => `shop-${10 + i}`));
   await Promise.all(Array.from({ length: 123 }, (_, i) => cluster.client.kv.put(`k${i}`, "v")));
-  await cluster.shell(`flotilla key create --tenant acme --description '${markup}' --allow read,watch:default:config/ --expires 720h`);
+  await cluster.shell(
+    `flotilla key create --tenant acme --description '${markup}' --allow read,watch:default:config/ --expires 720h --limit requests_per_second=7`,
+  );
   await cluster.shell("flotilla tenant set-limits acme --limit keys_max=4321");
   // This makes the node flush its usage counters. Otherwise, killing it would lose the last ten seconds.
   await cluster.shell("flotilla tenant usage acme");
@@ -48,7 +50,9 @@ it("finds a tenant by name, and navigates to its shards", async (t) => {
   await page.locator(".stat", { hasText: "Write units" }).getByText("123", { exact: true }).waitFor();
   await page.locator(".usage-limits dd", { hasText: "4,321" }).getByText("custom").waitFor();
   await row(page, "API keys", markup).getByText("read, watch in default under config/").waitFor();
-  await row(page, "Audit log", "SetTenantLimits").waitFor();
+  await row(page, "API keys", markup).getByText("up to 7 requests/s").waitFor();
+  await row(page, "Audit log", "SetTenantLimits").getByText("limit overrides: keys_max=4321").waitFor();
+  await row(page, "Audit log", "CreateAPIKey").getByText(markup).waitFor();
   await row(page, "Namespaces", "default").getByRole("link", { name: "n1" }).waitFor();
   assert.equal(await page.locator("main img").count(), 0);
   await inspect(page, "tenant");

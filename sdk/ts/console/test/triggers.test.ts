@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { it } from "node:test";
 import { cluster, inspect, open, overOutage, press, setUp } from "./rig.js";
+import { User } from "./user.js";
 
 setUp();
 
@@ -10,7 +11,7 @@ it("manages a trigger by keyboard, and shows its lag across an outage", async (t
   const click = (name: string) => press(page, page.getByRole("button", { name, exact: true }));
   await click("New trigger");
   await page.getByRole("textbox", { name: /^Name/ }).fill("index");
-  await page.getByRole("textbox", { name: /^Key prefix/ }).fill("users/");
+  await page.getByRole("textbox", { name: /^Key prefix/ }).fill("users/ ");
   await page.getByRole("textbox", { name: /^Queue/ }).fill("reindex");
   await page.getByLabel("Send deletions").uncheck();
   await inspect(page, "triggers-new");
@@ -27,6 +28,7 @@ it("manages a trigger by keyboard, and shows its lag across an outage", async (t
   await cluster.shell(await page.locator("dialog .command code").innerText());
   assert.deepEqual((await triggers.get("index")).settings, { prefix: "users/", queue: "reindex", kinds: [], includeValues: false });
   await click("Cancel");
+  await page.getByRole("row", { name: /index users\/ reindex/ }).waitFor();
 
   await click("Pause index");
   await click("Pause");
@@ -43,4 +45,22 @@ it("manages a trigger by keyboard, and shows its lag across an outage", async (t
   await page.getByRole("dialog").getByRole("textbox").fill("index");
   await click("Delete");
   await page.getByText("There are no triggers here.").waitFor();
+});
+
+it("keeps the stored space of a prefix, and changes only the version that the dialog showed", async (t) => {
+  const { triggers } = cluster.client;
+  await triggers.set("spaced", { prefix: "a ", queue: "first" });
+  const user = new User(await open(t, "#/triggers"));
+  await user.click("Edit spaced");
+  await user.type("Queue", "second");
+  await user.submit("Save trigger");
+  assert.equal((await triggers.get("spaced")).settings?.prefix, "a ");
+
+  await user.page.getByRole("link", { name: "second" }).waitFor();
+  await user.click("Delete spaced");
+  await triggers.set("spaced", { prefix: "b/", queue: "third" });
+  await user.type("Type spaced to continue", "spaced");
+  await user.click("Delete");
+  await user.sees("This has changed since you opened the dialog");
+  assert.equal((await triggers.get("spaced")).settings?.queue, "third");
 });

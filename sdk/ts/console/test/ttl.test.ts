@@ -64,6 +64,7 @@ it("extends a key's TTL, but rejects the change if the TTL is invalid or the key
   await inspect(user.page, "key-with-ttl");
 
   await user.click("Change TTL…");
+  assert.match(await user.field("TTL").inputValue(), /^5h (30m|\d+m( \d+s)?)$/, "the form starts at the time that is left");
   for (const text of ["", "0s", "30", "-1h", "1.5h", "500ms"]) {
     await user.type("TTL", text);
     await user.sees("Enter the TTL as");
@@ -73,6 +74,6 @@ it("extends a key's TTL, but rejects the change if the TTL is invalid or the key
   await inspect(user.page, "change-ttl");
   await kv.put("session", "bob");
   await user.click("Set TTL");
-  await user.sees("its TTL was not changed");
+  await user.sees("This has changed since you opened the dialog");
   assert.deepEqual(await stored("session"), ["bob", undefined]);
 });

@@ -1,18 +1,31 @@
 // Every change goes through an ActDialog, which says what will happen, shows the equivalent command, and waits for confirmation.
+// An action applies to what its dialog shows, or fails: the dialog supplies the namespace, and each request has a precondition.
 import { signal, useSignal } from "@preact/signals";
 import { type ComponentChildren, Fragment } from "preact";
 import { useEffect, useMemo } from "preact/hooks";
 import { FlotillaError } from "#sdk/errors.js";
-import { refresh } from "../poll.js";
+import { namespace } from "../access.js";
+import { never, refresh, usePoll } from "../poll.js";
+import { go } from "../route.js";
 import { api, isUnconfirmed } from "../session.js";
 import { spell } from "../text.js";
 import { Command } from "./command.js";
 import { Dialog } from "./dialog.js";
-import { Notice } from "./page.js";
+import { Loaded, Notice } from "./page.js";
 import { Name } from "./values.js";
 
+/** A Scope has the fields that every request of an action starts with. */
+export interface Scope {
+  /** The namespace in which the dialog was opened. */
+  readonly namespace: string;
+  /** It stays the same after a lost response, so that the action takes effect only once. */
+  readonly requestId: string;
+}
+
 /** An Act is an action to confirm. It captures the state that the user saw when clicking, and ignores later updates. */
-export interface Act {
+export type Act = Question & Effect;
+
+interface Question {
   /** The question, such as "Pause nightly?". */
   readonly title: ComponentChildren;
   /** Describes the effect of the action. */
@@ -25,16 +38,28 @@ export interface Act {
   readonly confirm?: string | Uint8Array;
   /** Why the form's input cannot be submitted, if it cannot. */
   readonly problem?: string | undefined;
-  /** For calls without a request ID: what to check before trying again if the outcome is unknown. */
-  readonly ifUnknown?: string;
-  /** Set if trying again after an unknown outcome could create something twice. The dialog then cannot be submitted again. */
-  readonly once?: boolean;
-  /** Runs the action and returns a success message. Retries use the same request ID, so it takes effect only once. */
-  readonly run: (requestId: string) => Promise<ComponentChildren>;
+  /** Replaces the general message for a failed precondition. */
+  readonly conflict?: string | undefined;
+  /** For calls without a request ID: reads whether the change is in effect, so that a retry does not conflict with its first attempt. */
+  readonly applied?: () => Promise<boolean>;
+  /** For calls that must not be repeated: what to check after a lost response. The dialog then cannot be submitted again. */
+  readonly once?: string;
+  /** The URL to show afterwards, unless the user has left the dialog. */
+  readonly next?: string | undefined;
 }
 
+/** `run` makes the change. Its success message is `said`, or else its result. */
+export type Effect =
+  | { readonly said: ComponentChildren; readonly run: (scope: Scope) => Promise<unknown> }
+  | { readonly said?: undefined; readonly run: (scope: Scope) => Promise<ComponentChildren> };
+
+const changed = "This has changed since you opened the dialog, so the action was not applied. Check the page for its current state.";
+const conflicts = /^(REVISION_MISMATCH|VERSION_MISMATCH|ROLLOUT_DIFFERS|KEY_EXISTS|MESSAGE_IN_FLIGHT|(?!NAMESPACE)\w+_NOT_FOUND)$/;
+/** The server remembers a request ID for ten minutes, and a retry needs time to arrive. */
+const retryMs = 9 * 60_000;
+
 const opened = signal<{ dialog: ComponentChildren; id: string } | undefined>(undefined);
-const done = signal<{ said: ComponentChildren } | undefined>(undefined);
+const done = signal<{ said: ComponentChildren; failed?: boolean } | undefined>(undefined);
 // Only links fire this, so the notice survives the navigation that its own action makes.
 addEventListener("hashchange", () => (done.value = undefined));
 
@@ -47,6 +72,32 @@ export function ask(act: Act): void {
 export function openDialog(dialog: ComponentChildren): void {
   opened.value = { dialog, id: api.requestId() };
   done.value = undefined;
+}
+
+type Load<T> = (signal: AbortSignal) => Promise<T>;
+
+/** openLoaded reads what a dialog needs, once, and then opens the dialog. */
+export function openLoaded<T>(title: ComponentChildren, load: Load<T>, dialog: (value: T) => ComponentChildren): void {
+  openDialog(<Loading title={title} load={async (signal) => ({ dialog: dialog(await load(signal)) })} />);
+}
+
+function Loading({ title, load }: { title: ComponentChildren; load: Load<{ dialog: ComponentChildren }> }) {
+  const polled = usePoll<{ dialog: ComponentChildren }>(async (signal, last) => last ?? load(signal), [], { everyMs: never });
+  const close = useClose();
+  return polled.value ? (
+    polled.value.dialog
+  ) : (
+    <Dialog title={title} onClose={close} closeButton>
+      <Loaded of={polled}>{() => null}</Loaded>
+    </Dialog>
+  );
+}
+
+/** requireUnchanged fails an action whose subject was read again, because the API has no precondition for it. */
+export function requireUnchanged(unchanged: boolean): void {
+  if (!unchanged) {
+    throw new Error(changed);
+  }
 }
 
 /** useClose returns a function that closes the calling dialog, unless another has replaced it. */
@@ -65,7 +116,7 @@ export function Acts() {
     const shown = done.value;
     const timer = setTimeout(() => {
       // Effects are cleaned up after painting, so this timer can fire when a newer notice is already set.
-      if (done.value === shown) {
+      if (done.value === shown && !shown?.failed) {
         done.value = undefined;
       }
     }, 8000);
@@ -75,7 +126,7 @@ export function Acts() {
     <>
       {opened.value && <Fragment key={opened.value.id}>{opened.value.dialog}</Fragment>}
       <div class="done" role="status">
-        {done.value && <Notice tone="good">{done.value.said}</Notice>}
+        {done.value && <Notice tone={done.value.failed ? "bad" : "good"}>{done.value.said}</Notice>}
       </div>
     </>
   );
@@ -83,14 +134,34 @@ export function Acts() {
 
 /** ActDialog must be shown with `openDialog`. */
 export function ActDialog(act: Act) {
-  // Changed input makes a different request, which the server would reject under the same ID.
-  const requestId = useMemo(() => api.requestId(), [act.command]);
+  const bound = useMemo(() => namespace.peek(), []);
+  // The requests whose outcome is unknown, by command. Changed input makes a different request, which needs another ID.
+  const lost = useMemo(() => new Map<string, { scope: Scope; at: number }>(), []);
+  const own = useMemo(() => opened.peek(), []);
   const typed = useSignal("");
   const busy = useSignal(false);
   const failure = useSignal<string | undefined>(undefined);
   const close = useClose();
-  const spent = useSignal(false);
-  const confirmed = !spent.value && (act.confirm === undefined || typed.value.trim() === spell(act.confirm).trim());
+  const spent = act.once !== undefined && lost.size > 0;
+  const confirmed = !spent && (act.confirm === undefined || typed.value.trim() === spell(act.confirm).trim());
+  const attempt = async (): Promise<ComponentChildren> => {
+    const { scope, at } = lost.get(act.command) ?? { scope: { namespace: bound, requestId: api.requestId() }, at: Date.now() };
+    if (Date.now() - at > retryMs) {
+      throw new Error("It is too late to try again safely. Close the dialog, and check whether the change was applied.");
+    }
+    try {
+      const result = await act.run(scope);
+      return act.said ?? (result as ComponentChildren);
+    } catch (error) {
+      if (isUnknown(error)) {
+        lost.set(act.command, { scope, at });
+      }
+      if (lost.has(act.command) && (await act.applied?.().catch(() => false))) {
+        return act.said;
+      }
+      throw error;
+    }
+  };
   const submit = async (event: Event) => {
     event.preventDefault();
     if (busy.value || !confirmed || act.problem !== undefined) {
@@ -99,16 +170,16 @@ export function ActDialog(act: Act) {
     busy.value = true;
     failure.value = undefined;
     try {
-      const said = await act.run(requestId);
+      const said = await attempt();
       done.value = said ? { said } : undefined;
+      if (act.next !== undefined && opened.value === own) {
+        go(act.next, act.next === location.hash);
+      }
       close();
     } catch (error) {
       failure.value = whyNot(error, act);
-      spent.value = act.once === true && error instanceof FlotillaError && error.outcomeUnknown;
-      if (opened.value === undefined) {
-        // The dialog has closed.
-        const shown = spent.value ? { body: undefined, problem: failure.value } : { body: <Notice tone="bad">{failure.value}</Notice> };
-        ask({ ...act, ...shown, run: () => act.run(requestId) });
+      if (opened.value !== own) {
+        done.value = { said: [act.title, " ", whyNot(error, { once: "Check before you try again.", ...act })], failed: true };
       }
     }
     busy.value = false;
@@ -163,12 +234,19 @@ export function ActDialog(act: Act) {
   );
 }
 
-function whyNot(error: unknown, { ifUnknown = "It is safe to try again here: it is applied only once." }: Act): string {
-  if (error instanceof FlotillaError && error.outcomeUnknown) {
-    return `There was no response, so the change may have been applied. ${ifUnknown}`;
+function isUnknown(error: unknown): boolean {
+  return error instanceof FlotillaError && error.outcomeUnknown;
+}
+
+function whyNot(error: unknown, { once = "It is safe to try again here.", conflict = changed }: Act): string {
+  if (isUnknown(error)) {
+    return `There was no response, so the change may have been applied. ${once}`;
   }
   if (error instanceof FlotillaError && error.reason === "UNAUTHENTICATED" && !isUnconfirmed(error)) {
     return "Your session had expired. Try again now.";
+  }
+  if (error instanceof FlotillaError && conflicts.test(error.reason)) {
+    return conflict;
   }
   return error instanceof Error ? error.message : String(error);
 }

@@ -1,17 +1,21 @@
+import { AdminService } from "#sdk/gen/flotilla/admin/v1/admin_pb.js";
 import { TenantService } from "#sdk/gen/flotilla/v1/tenant_pb.js";
 import { may } from "../access.js";
-import { usePoll } from "../poll.js";
-import { api } from "../session.js";
+import { read, usePoll } from "../poll.js";
 import { Icon } from "./icon.js";
 import { Name } from "./values.js";
 
 /** Authors maps the tenant's API key IDs to their descriptions. */
 export type Authors = ReadonlyMap<string, string> | undefined;
 
-/** useAuthors loads the descriptions if the credential has admin permission. */
-export function useAuthors(): Authors {
+/** useAuthors loads the descriptions if the credential has admin permission. An operator names the tenant. */
+export function useAuthors(tenant?: string): Authors {
   const load = async (signal: AbortSignal) => {
-    const { apiKeys } = may("admin") ? await api.unary(TenantService.method.listAPIKeys, {}, { signal }) : { apiKeys: [] };
+    const { apiKeys } = tenant
+      ? await read(AdminService.method.listAPIKeys, { tenant }, signal)
+      : may("admin")
+        ? await read(TenantService.method.listAPIKeys, {}, signal)
+        : { apiKeys: [] };
     return new Map(apiKeys.map(({ id, description }) => [id, description]));
   };
   return usePoll(load, [], { everyMs: 60_000 }).value;

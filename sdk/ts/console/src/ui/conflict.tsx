@@ -30,6 +30,17 @@ export function Conflict({ original, theirs, mine, mergeable = true, onResolve, 
   const merges = mergeable && theirs !== undefined;
   const merged = useMemo(() => (merges && original !== "" ? merge(original, mine, theirs) : undefined), [merges, original, mine, theirs]);
   const applyMerge = onMerge ?? (merged === undefined ? undefined : () => onResolve(merged));
+  if (merges && theirs === mine) {
+    // This is usually the user's own change, whose response was lost.
+    return (
+      <Notice tone="good">
+        The stored version already matches your draft.{" "}
+        <button type="button" onClick={() => onResolve(mine)}>
+          Continue editing
+        </button>
+      </Notice>
+    );
+  }
   return (
     <>
       <Notice tone="bad">{children} Your draft is unchanged.</Notice>

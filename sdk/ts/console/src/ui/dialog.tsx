@@ -1,15 +1,19 @@
+import { effect } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useId, useLayoutEffect, useRef } from "preact/hooks";
+import { namespace } from "../access.js";
 
 interface DialogProps {
   readonly title: ComponentChildren;
-  /** Called on Escape. If absent, the dialog stays open until it is unmounted. */
+  /** Called on Escape, and when the page or the namespace changes. If absent, the dialog stays open until it is unmounted. */
   readonly onClose?: () => void;
+  /** Adds a footer with a Close button, for a dialog that has no action. */
+  readonly closeButton?: boolean;
   readonly children: ComponentChildren;
 }
 
 /** A Dialog is modal while it is mounted. The browser traps the keyboard focus in it. */
-export function Dialog({ title, onClose, children }: DialogProps) {
+export function Dialog({ title, onClose, closeButton, children }: DialogProps) {
   const dialog = useRef<HTMLDialogElement>(null);
   const id = useId();
   useLayoutEffect(() => {
@@ -17,7 +21,13 @@ export function Dialog({ title, onClose, children }: DialogProps) {
     const closed = () => (onClose === undefined ? shown?.showModal() : onClose());
     shown?.showModal();
     shown?.addEventListener("close", closed);
+    const [leave, bound] = [() => onClose?.(), namespace.peek()];
+    addEventListener("hashchange", leave);
+    // Signing in again can change the default namespace without changing the URL.
+    const unbind = effect(() => (namespace.value === bound ? undefined : leave()));
     return () => {
+      unbind();
+      removeEventListener("hashchange", leave);
       shown?.removeEventListener("close", closed);
       shown?.close();
       (opener instanceof HTMLElement && opener.isConnected ? opener : document.querySelector("main"))?.focus();
@@ -29,6 +39,13 @@ export function Dialog({ title, onClose, children }: DialogProps) {
       <div class="stack">
         <h2 id={id}>{title}</h2>
         {children}
+        {closeButton && (
+          <div class="row end dialog-foot">
+            <button type="button" onClick={onClose}>
+              Close
+            </button>
+          </div>
+        )}
       </div>
     </dialog>
   );

@@ -1,6 +1,6 @@
 // Form controls. Each has a visible label, and keeps its value in a signal of the form.
 import "./form.css";
-import type { Signal } from "@preact/signals";
+import { type Signal, useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useId } from "preact/hooks";
 
@@ -115,6 +115,33 @@ export function CheckField({ label, hint, value, disabled = false }: Labelled<bo
           {hint}
         </span>
       )}
+    </div>
+  );
+}
+
+interface DraftProps {
+  readonly draft: { readonly text: string; readonly original: string };
+  readonly onDiscard: () => void;
+  readonly verb: string;
+  readonly disabled: boolean;
+}
+
+/** DraftButtons ends the form of an editor. Discarding a changed draft takes a second click. */
+export function DraftButtons({ draft, onDiscard, verb, disabled }: DraftProps) {
+  const asked = useSignal<unknown>(undefined);
+  const sure = asked.value === draft;
+  return (
+    <div class="row end">
+      <button
+        type="button"
+        class={sure ? "danger" : undefined}
+        onClick={sure || draft.text === draft.original ? onDiscard : () => (asked.value = draft)}
+      >
+        {sure ? "Yes, discard my changes" : "Cancel"}
+      </button>
+      <button type="submit" class="primary" disabled={disabled}>
+        {verb}
+      </button>
     </div>
   );
 }

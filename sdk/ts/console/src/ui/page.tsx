@@ -137,12 +137,7 @@ export function Waiting() {
   );
 }
 
-/** Loaded shows a response, an error or a loading indicator. */
+/** Loaded shows a response, an error or a loading indicator. The page's banner reports a response that has become stale. */
 export function Loaded<T>({ of: { value, error }, children }: { of: Polled<T>; children: (value: T) => ComponentChildren }) {
-  return (
-    <>
-      {error !== undefined && <Notice tone="bad">{error.message}</Notice>}
-      {value !== undefined ? children(value) : error === undefined && <Waiting />}
-    </>
-  );
+  return <>{value !== undefined ? children(value) : error ? <Notice tone="bad">{error.message}</Notice> : <Waiting />}</>;
 }

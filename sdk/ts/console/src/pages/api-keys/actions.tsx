@@ -9,7 +9,8 @@ import { accountCommand } from "../../ui/command.js";
 import { CheckField, Fields, SelectField, TextField } from "../../ui/form.js";
 import { Notice } from "../../ui/page.js";
 import { allowFlags, defaultPermissions, PermissionPicker, permissionsProblem } from "../../ui/permissions.js";
-import { Name, When } from "../../ui/values.js";
+import { Name } from "../../ui/values.js";
+import { LastUse } from "./last-use.js";
 import { LimitFields, useLimits } from "./limits.js";
 import { Secret } from "./secret.js";
 
@@ -24,7 +25,7 @@ const lifetimes: Readonly<Record<string, number>> = {
 };
 const overlaps: Readonly<Record<string, number>> = { "1 hour": 1, "24 hours": 24, "7 days": 168, "30 days": 720 };
 
-const ifUnknown = "Close this dialog and check the list. If it has a new key, rotate or revoke that key, because its secret is lost.";
+const once = "Close this dialog and check the list. If it has a new key, rotate or revoke that key, because its secret is lost.";
 const awsLabel = "Also create an AWS access key for SQS clients";
 
 export const nameOf = ({ description, id }: APIKey) => description.trim() || id;
@@ -72,8 +73,7 @@ export function NewApiKey() {
         expires: hours > 0 && `${hours}h`,
         aws: aws.value,
       })}
-      ifUnknown={ifUnknown}
-      once
+      once={once}
       run={create}
     />
   );
@@ -94,11 +94,8 @@ export function LimitApiKey({ of: key, own }: { of: APIKey; own: boolean }) {
       }
       problem={limits.problem}
       command={accountCommand("key update", [key.id], { limit: limits.flags })}
-      ifUnknown="Close this dialog and check the list."
-      run={async () => {
-        await api.unary(SettingsService.method.updateAPIKey, { id: key.id, ...limits.request });
-        return "The limits were saved.";
-      }}
+      said="The limits were saved."
+      run={() => api.unary(SettingsService.method.updateAPIKey, { id: key.id, ...limits.request })}
     />
   );
 }
@@ -131,8 +128,7 @@ export function RotateApiKey({ of: key, own }: { of: APIKey; own: boolean }) {
         </>
       }
       command={accountCommand("key rotate", [key.id], { overlap: `${hours}h`, aws: aws.value })}
-      ifUnknown={ifUnknown}
-      once
+      once={once}
       run={rotate}
     />
   );
@@ -147,16 +143,14 @@ export function revokeApiKey(key: APIKey, own: boolean): void {
       <>
         <p>
           The key <span class="mono">{key.id}</span> stops working within two seconds, and push targets that were set with it are paused.{" "}
-          {key.lastUseTime && ["It was last used ", <When key="used" at={key.lastUseTime} />, ". "]}This cannot be undone.
+          Last recorded use: <LastUse of={key} />. This cannot be undone.
         </p>
         {own && <Notice tone="warn">You are signed in with this key, so you will be signed out.</Notice>}
       </>
     ),
     command: accountCommand("key revoke", [key.id]),
-    ifUnknown: "Close this dialog and check the list.",
-    run: async () => {
-      await api.unary(TenantService.method.revokeAPIKey, { id: key.id });
-      return [<Name key="name" of={nameOf(key)} />, " was revoked."];
-    },
+    applied: async () => !(await api.unary(TenantService.method.listAPIKeys, {})).apiKeys.some(({ id }) => id === key.id),
+    said: [<Name key="name" of={nameOf(key)} />, " was revoked."],
+    run: () => api.unary(TenantService.method.revokeAPIKey, { id: key.id }),
   });
 }

@@ -1,8 +1,11 @@
 import { type Signal, useSignal } from "@preact/signals";
 import type { ApiKeyLimits } from "#sdk/apikey.js";
-import type { APIKeyLimits } from "#sdk/gen/flotilla/v1/tenant_pb.js";
+import type { APIKey, APIKeyLimits } from "#sdk/gen/flotilla/v1/tenant_pb.js";
+import { permissionOf } from "#sdk/permission.js";
 import { counted, size } from "../../format.js";
 import { Fields, TextField } from "../../ui/form.js";
+import { Permissions } from "../../ui/permissions.js";
+import { Name } from "../../ui/values.js";
 
 const fields = [
   { name: "requestsPerSecond", flag: "requests_per_second", label: "Requests per second" },
@@ -12,9 +15,7 @@ const fields = [
 
 export interface LimitsForm {
   readonly typed: Readonly<Record<keyof ApiKeyLimits, Signal<string>>>;
-  /** Only the edited limits, so that saving does not undo someone else's change. It is undefined if there are none. */
-  readonly changed: ApiKeyLimits | undefined;
-  /** The edited limits as a request field, and as values of `--limit`. */
+  /** Only the edited limits, so that saving does not undo someone else's change: as a request field, and as values of `--limit`. */
   readonly request: { limits?: Partial<Record<keyof ApiKeyLimits, bigint>> };
   readonly flags: string[];
   readonly problem: string | undefined;
@@ -32,7 +33,6 @@ export function useLimits(stored?: APIKeyLimits): LimitsForm {
     .filter(({ name, value }) => value !== (stored?.[name] ?? 0n));
   return {
     typed,
-    changed: edits.length > 0 ? Object.fromEntries(edits.map(({ name, value }) => [name, Number(value)])) : undefined,
     request: edits.length > 0 ? { limits: Object.fromEntries(edits.map(({ name, value }) => [name, value])) } : {},
     flags: edits.map(({ flag, value }) => `${flag}=${value}`),
     problem: invalid && `${invalid.label} must be a whole number.`,
@@ -49,7 +49,23 @@ export function LimitFields({ of: { typed } }: { of: LimitsForm }) {
   );
 }
 
-export function describeLimits({ requestsPerSecond, bytesPerSecond, connectionsMax }: APIKeyLimits): string {
+/** Access shows everything that restricts a key, to its tenant and to operators. */
+export function Access({ of: { permissions, allowList, keepsNamespaces, limits } }: { of: APIKey }) {
+  return (
+    <>
+      <Permissions of={permissions.map(permissionOf)} />
+      {keepsNamespaces && <div class="quiet small">cannot delete namespaces</div>}
+      {limits && <div class="quiet small">up to {describeLimits(limits)}</div>}
+      {allowList.length > 0 && (
+        <div class="quiet small">
+          only from <Name of={allowList.join(", ")} />
+        </div>
+      )}
+    </>
+  );
+}
+
+function describeLimits({ requestsPerSecond, bytesPerSecond, connectionsMax }: APIKeyLimits): string {
   return [
     requestsPerSecond && `${counted(requestsPerSecond, "request")}/s`,
     bytesPerSecond && `${size(bytesPerSecond)}/s`,

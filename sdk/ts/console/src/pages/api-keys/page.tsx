@@ -1,29 +1,26 @@
 import { useSignal } from "@preact/signals";
 import { AuthService } from "#sdk/gen/flotilla/v1/auth_pb.js";
 import { type APIKey, TenantService } from "#sdk/gen/flotilla/v1/tenant_pb.js";
-import { permissionOf } from "#sdk/permission.js";
 import { msOf } from "../../format.js";
-import { usePoll } from "../../poll.js";
+import { never, read, usePoll, useRead } from "../../poll.js";
 import { go, here, param } from "../../route.js";
-import { api, identity } from "../../session.js";
+import { identity } from "../../session.js";
 import { openDialog } from "../../ui/act.js";
 import { Author, type Authors } from "../../ui/author.js";
 import { Icon } from "../../ui/icon.js";
 import { type Column, Pager, pageSize, Table } from "../../ui/list.js";
 import { Card, Empty, Loaded, Page } from "../../ui/page.js";
-import { Permissions } from "../../ui/permissions.js";
 import { Badge, Name, When } from "../../ui/values.js";
 import { editAllowList } from "../network/allow-list.js";
 import { LimitApiKey, NewApiKey, nameOf, RotateApiKey, revokeApiKey } from "./actions.js";
-import { describeLimits } from "./limits.js";
+import { LastUse } from "./last-use.js";
+import { Access } from "./limits.js";
 
 export function ApiKeysPage() {
   const search = useSignal("");
-  const listed = usePoll((signal) => api.unary(TenantService.method.listAPIKeys, {}, { signal }), [], {
-    everyMs: ({ apiKeys }) => 5000 + 25 * apiKeys.length,
-  });
-  const caller = usePoll((signal) => api.unary(AuthService.method.whoAmI, {}, { signal }), [identity.value], {
-    everyMs: Number.POSITIVE_INFINITY,
+  const listed = useRead(TenantService.method.listAPIKeys, {}, { everyMs: ({ apiKeys }) => 5000 + 25 * apiKeys.length });
+  const caller = usePoll((signal) => read(AuthService.method.whoAmI, {}, signal), [identity.value], {
+    everyMs: never,
   });
   const tools = (
     <>
@@ -97,22 +94,7 @@ function columnsOf(authors: Authors, isOwn: (key: APIKey) => boolean): Column<AP
         </>
       ),
     },
-    {
-      title: "Access",
-      wide: true,
-      cell: ({ permissions, allowList, keepsNamespaces, limits }) => (
-        <>
-          <Permissions of={permissions.map(permissionOf)} />
-          {keepsNamespaces && <div class="quiet small">cannot delete namespaces</div>}
-          {limits && <div class="quiet small">up to {describeLimits(limits)}</div>}
-          {allowList.length > 0 && (
-            <div class="quiet small">
-              only from <Name of={allowList.join(", ")} />
-            </div>
-          )}
-        </>
-      ),
-    },
+    { title: "Access", wide: true, cell: (key) => <Access of={key} /> },
     {
       title: "Created",
       cell: ({ createTime, createdBy, person }) => (
@@ -131,7 +113,7 @@ function columnsOf(authors: Authors, isOwn: (key: APIKey) => boolean): Column<AP
         </>
       ),
     },
-    { title: "Last used", cell: (key) => (isOwn(key) ? "now" : key.lastUseTime ? <When at={key.lastUseTime} /> : "never") },
+    { title: "Last used", cell: (key) => (isOwn(key) ? "now" : <LastUse of={key} />) },
     {
       title: "Expires",
       cell: (key) => (isExpired(key) ? <Badge tone="warn">expired</Badge> : key.expireTime ? <When at={key.expireTime} /> : "never"),

@@ -1,9 +1,9 @@
 import "./audit.css";
 import { type AuditEntry, SettingsService } from "#sdk/gen/flotilla/v1/settings_pb.js";
 import { moment, msOf } from "../../format.js";
-import { usePoll } from "../../poll.js";
+import { read, usePoll } from "../../poll.js";
 import { here, param } from "../../route.js";
-import { api, identity } from "../../session.js";
+import { identity } from "../../session.js";
 import { openDialog } from "../../ui/act.js";
 import { Author, useAuthors } from "../../ui/author.js";
 import { type Column, Pager, pageSize, Table } from "../../ui/list.js";
@@ -17,7 +17,7 @@ export function AuditPage() {
   const pageToken = param("after");
   const authors = useAuthors();
   const listed = usePoll(
-    (signal) => api.unary(SettingsService.method.listAudit, { ...requestOf(filter), pageSize, pageToken }, { signal }),
+    (signal) => read(SettingsService.method.listAudit, { ...requestOf(filter), pageSize, pageToken }, signal),
     [...Object.values(filter), pageToken],
     { everyMs: isSet(filter) ? 30_000 : 3000, keep: true }, // a filter can make the node scan thousands of entries
   );

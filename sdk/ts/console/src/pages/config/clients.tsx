@@ -1,17 +1,12 @@
 import { ConfigService, type GetConfigStatusResponse } from "#sdk/gen/flotilla/v1/config_pb.js";
-import { namespace } from "../../access.js";
-import { usePoll } from "../../poll.js";
-import { api } from "../../session.js";
+import { useRead } from "../../poll.js";
 import { Table } from "../../ui/list.js";
 import { Card, Loaded, Notice } from "../../ui/page.js";
 import { Badge, Bar, Name, None } from "../../ui/values.js";
 
 /** Clients shows which versions of a document its watchers use, and their errors. */
 export function Clients({ name }: { name: string }) {
-  const polled = usePoll(
-    (signal) => api.unary(ConfigService.method.getConfigStatus, { namespace: namespace.value, name }, { signal }),
-    [name],
-  );
+  const polled = useRead(ConfigService.method.getConfigStatus, { name });
   return (
     <Card title="Clients">
       <Loaded of={polled}>

@@ -97,7 +97,7 @@ function Absent({ name }: { name: string }) {
       <Empty>There is no such document.</Empty>
       {may("config-publish", name) && (
         <p class="config-centre">
-          <button type="button" class="primary" onClick={() => beginDraft(name, undefined, 0n)}>
+          <button type="button" class="primary" onClick={() => beginDraft(name, undefined)}>
             Create it
           </button>
         </p>

@@ -1,8 +1,9 @@
-import { useSignal } from "@preact/signals";
 import { type ConfigDocument, type ConfigInfo, ConfigService } from "#sdk/gen/flotilla/v1/config_pb.js";
 import { namespace, prefixesOf } from "../../access.js";
+import { read } from "../../poll.js";
 import { go, href, param } from "../../route.js";
 import { api } from "../../session.js";
+import { openDialog, useClose } from "../../ui/act.js";
 import { Author, useAuthors } from "../../ui/author.js";
 import { command } from "../../ui/command.js";
 import { Dialog } from "../../ui/dialog.js";
@@ -19,9 +20,8 @@ interface Listed {
 
 export function Documents() {
   const authors = useAuthors();
-  const naming = useSignal(false);
   const listed = useListing<Listed>(["config-read"], async (window, signal, last) => {
-    const { configs, more } = await api.unary(ConfigService.method.listConfigs, { namespace: namespace.value, ...window }, { signal });
+    const { configs, more } = await read(ConfigService.method.listConfigs, window, signal);
     const rows = configs.map(async (info) => {
       const { name, newestVersion: version } = info;
       const known = last?.rows.find(({ newest }) => newest?.name === name && newest.version === version)?.newest;
@@ -34,7 +34,7 @@ export function Documents() {
     <>
       <Filter label="Filter by name prefix" actions={["config-read"]} />
       {prefixesOf("config-publish").length > 0 && (
-        <button type="button" class="primary" onClick={() => (naming.value = true)}>
+        <button type="button" class="primary" onClick={() => openDialog(<Naming />)}>
           New document
         </button>
       )}
@@ -79,7 +79,6 @@ export function Documents() {
           )}
         </Loaded>
       </Card>
-      {naming.value && <Naming onClose={() => (naming.value = false)} />}
     </Page>
   );
 }
@@ -97,10 +96,12 @@ function Served({ info: { currentVersion, rollout } }: { info: ConfigInfo }) {
   );
 }
 
-function Naming({ onClose }: { onClose: () => void }) {
+function Naming() {
+  const onClose = useClose();
   const submit = (event: SubmitEvent & { currentTarget: HTMLFormElement }) => {
     event.preventDefault();
     go(href("config", { name: String(new FormData(event.currentTarget).get("name")).trim() }));
+    onClose();
   };
   return (
     <Dialog title="New document" onClose={onClose}>

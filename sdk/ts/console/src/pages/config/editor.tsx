@@ -1,34 +1,34 @@
-import { useSignal } from "@preact/signals";
 import { useEffect, useMemo, useRef } from "preact/hooks";
 import { encode } from "#sdk/bytes.js";
 import { ConflictError } from "#sdk/errors.js";
 import { type ConfigDocument, ConfigService, type GetConfigResponse } from "#sdk/gen/flotilla/v1/config_pb.js";
-import { may, namespace } from "../../access.js";
+import { may } from "../../access.js";
 import { clock, msOf } from "../../format.js";
-import { usePoll } from "../../poll.js";
-import { go, href } from "../../route.js";
+import { never, usePoll } from "../../poll.js";
+import { href } from "../../route.js";
 import { api } from "../../session.js";
 import { quoted, textOf } from "../../text.js";
-import { ask } from "../../ui/act.js";
 import { Author, type Authors } from "../../ui/author.js";
 import { changeCommand } from "../../ui/command.js";
 import { Conflict } from "../../ui/conflict.js";
-import { Diff } from "../../ui/diff.js";
+import { DraftButtons } from "../../ui/form.js";
 import { Card, Loaded, Notice } from "../../ui/page.js";
 import { Name } from "../../ui/values.js";
 import { type Draft, keeper } from "./drafts.js";
 import { Reach } from "./reach.js";
-import { inOwnWords, readVersion } from "./read.js";
+import { readVersion, review } from "./read.js";
 
 const contentTypes = ["application/json", "application/yaml", "application/toml", "text/plain"];
+
+const endedNotice = "The rollout has ended since you started editing. Your draft keeps its percentage and labels.";
 
 function editable(version: ConfigDocument | undefined): Pick<Draft, "original" | "crlf"> {
   const text = (version && textOf(version.body)) ?? "";
   return { original: text.replace(/\r\n?/g, "\n"), crlf: text.includes("\r\n") };
 }
 
-/** beginDraft opens the editor with a version, or empty. `newest` is the newest version shown on the page. */
-export function beginDraft(name: string, from: ConfigDocument | undefined, newest: bigint): void {
+/** beginDraft opens the editor with a version, or empty. `state` is the state shown on the page. */
+export function beginDraft(name: string, from: ConfigDocument | undefined, state?: GetConfigResponse): void {
   const { original, crlf } = editable(from);
   keeper(name)({
     text: original,
@@ -36,7 +36,8 @@ export function beginDraft(name: string, from: ConfigDocument | undefined, newes
     crlf,
     contentType: from?.contentType ?? "application/json",
     comment: "",
-    expected: newest,
+    expected: state?.newestVersion ?? 0n,
+    audience: state?.rollout,
   });
 }
 
@@ -51,29 +52,21 @@ export function Editor(props: EditorProps) {
   const { name, draft, state } = props;
   const keep = keeper(name);
   const area = useRef<HTMLTextAreaElement>(null);
-  const dropping = useSignal(false);
   useEffect(() => area.current?.focus(), []);
   const typed = (field: "text" | "contentType" | "comment" | "percent") => (event: { currentTarget: { value: string } }) => {
-    dropping.value = false;
     keep({ ...draft, [field]: event.currentTarget.value });
   };
   const overtaken = state.newestVersion > draft.expected || (state.newestVersion === 0n && draft.expected > 0n);
-  const percent = draft.percent ?? String(state.rollout?.percent ?? 100);
+  const percent = draft.percent ?? String(draft.audience?.percent ?? 100);
   const allowed = may("config-publish", name);
-  const cancel = () => {
-    if (dropping.value || draft.text === draft.original) {
-      keep(undefined);
-    }
-    dropping.value = true;
-  };
-  const review = (event: Event) => {
+  const submit = (event: Event) => {
     event.preventDefault();
     publish(name, draft, state);
   };
   return (
     <div class={overtaken ? "columns" : undefined}>
       <Card title={draft.expected === 0n ? "First version" : `New version after ${draft.expected}`}>
-        <form class="stack" onSubmit={review}>
+        <form class="stack" onSubmit={submit}>
           <textarea
             ref={area}
             class="config-text"
@@ -106,15 +99,9 @@ export function Editor(props: EditorProps) {
               It replaces version {String(state.rollout.version)}, which is served to <Reach of={state.rollout} />.
             </p>
           )}
+          {draft.audience && !state.rollout && !overtaken && <Notice tone="warn">{endedNotice}</Notice>}
           {!allowed && <Notice tone="warn">You do not have permission to publish this document.</Notice>}
-          <div class="row end">
-            <button type="button" class={dropping.value ? "danger" : undefined} onClick={cancel}>
-              {dropping.value ? "Yes, discard my changes" : "Cancel"}
-            </button>
-            <button type="submit" class="primary" disabled={overtaken || !allowed}>
-              Review and publish
-            </button>
-          </div>
+          <DraftButtons draft={draft} onDiscard={() => keep(undefined)} verb="Review and publish" disabled={overtaken || !allowed} />
         </form>
       </Card>
       {overtaken && <Overtaken {...props} />}
@@ -123,14 +110,15 @@ export function Editor(props: EditorProps) {
 }
 
 /** Overtaken shows a concurrent change and its author. The user must resolve the conflict before continuing. */
-function Overtaken({ name, draft, state: { newestVersion }, authors }: EditorProps) {
-  const polled = usePoll(async (signal) => ({ theirs: await readVersion(name, newestVersion, signal) }), [newestVersion], {
-    everyMs: Number.POSITIVE_INFINITY,
-  });
-  const theirs = polled.value?.theirs;
-  const after = useMemo(() => editable(theirs), [theirs]);
+function Overtaken({ name, draft, state: { newestVersion, currentVersion, rollout }, authors }: EditorProps) {
+  const load = (signal: AbortSignal) => Promise.all([newestVersion, currentVersion].map((version) => readVersion(name, version, signal)));
+  const polled = usePoll(load, [newestVersion, rollout?.version], { everyMs: never });
+  const [theirs, current] = polled.value ?? [];
+  // The content of an aborted rollout must not be merged into the draft.
+  const served = theirs?.aborted ? current : theirs;
+  const after = useMemo(() => editable(served), [served]);
   const goOn = (text: string) => {
-    keeper(name)({ ...draft, ...after, text, expected: newestVersion });
+    keeper(name)({ ...draft, ...after, text, expected: newestVersion, audience: rollout ?? draft.audience });
     document.querySelector("textarea")?.focus();
   };
   return (
@@ -146,7 +134,7 @@ function Overtaken({ name, draft, state: { newestVersion }, authors }: EditorPro
                   <Author of={theirs.author} authors={authors} />
                 </strong>{" "}
                 published version {String(theirs.version)} at {theirs.publishTime && clock(msOf(theirs.publishTime))}
-                {theirs.comment && [": ", <Name key="why" of={theirs.comment} max={200} />]}.
+                {theirs.comment && [": ", <Name key="why" of={theirs.comment} max={200} />]}.{theirs.aborted && " Its rollout was aborted."}
               </>
             )}
           </Conflict>
@@ -156,54 +144,63 @@ function Overtaken({ name, draft, state: { newestVersion }, authors }: EditorPro
   );
 }
 
-function publish(name: string, draft: Draft, { rollout }: GetConfigResponse): void {
-  const { contentType, comment, expected } = draft;
-  const [keep, address] = [keeper(name), href("config", { name })];
+function publish(name: string, draft: Draft, { rollout, currentVersion }: GetConfigResponse): void {
+  const { contentType, comment, expected, audience } = draft;
+  const keep = keeper(name);
   const text = draft.crlf ? draft.text.replaceAll("\n", "\r\n") : draft.text;
-  const labels = rollout?.labels ?? {};
-  const percent = Number(draft.percent ?? rollout?.percent ?? 100);
-  const changed = percent !== (rollout?.percent ?? 100);
-  const promote = changed && percent === 100 && Object.keys(labels).length === 0;
+  const labels = audience?.labels ?? {};
+  const percent = Number(draft.percent ?? audience?.percent ?? 100);
+  const toAll = percent === 100 && Object.keys(labels).length === 0;
   const request = {
-    ...{ namespace: namespace.value, name, body: encode(text), contentType, comment, expectedVersion: expected, promote },
-    // An unchanged audience is sent too, because a cluster that is being upgraded does not keep it.
-    ...((changed || rollout) && !promote && { rollout: { percent, labels } }),
-    replacesRollout: rollout?.version ?? 0n,
+    ...{ name, body: encode(text), contentType, comment, expectedVersion: expected },
+    ...(toAll ? { promote: rollout !== undefined } : { rollout: { percent, labels } }),
+    ...(rollout && { replacesRollout: rollout.version, ifRollout: rollout }),
   };
   const flags = {
     type: contentType,
     expect: String(expected),
     comment: comment || undefined,
-    percent: changed && !promote && String(percent),
+    percent: !toAll && String(percent),
+    label: labelFlags(labels),
     "replaces-rollout": rollout && String(rollout.version),
-    promote,
+    promote: toAll && rollout !== undefined,
   };
-  ask({
-    title: (
-      <>
-        Publish <Name of={name} /> to <Reach of={{ labels, ...(percent < 100 && { percent }) }} />?
-      </>
-    ),
+  const notice = rollout ? `This replaces version ${rollout.version}, which is being rolled out.` : audience && endedNotice;
+  review(name, currentVersion, request.body, {
+    title: [
+      "Publish ",
+      <Name key="name" of={name} />,
+      " to ",
+      <Reach key="reach" of={{ labels, ...(percent < 100 && { percent }) }} />,
+      "?",
+    ],
     verb: "Publish",
     body: (
       <>
-        <Diff before={encode(draft.original)} after={encode(draft.text)} />
-        {rollout && <Notice tone="warn">This replaces version {String(rollout.version)}, which is being rolled out.</Notice>}
+        {notice && <Notice tone="warn">{notice}</Notice>}
+        {currentVersion > 0n && <p>Changes from version {String(currentVersion)}, which is served:</p>}
       </>
     ),
     command: `printf %s ${quoted(text)} | ${changeCommand("config publish", [name, "-"], flags)}`,
-    run: async (requestId) => {
+    next: href("config", { name }),
+    run: async (scope) => {
       try {
-        const { version, warnings } = await api.unary(ConfigService.method.publishConfig, { ...request, requestId });
+        const { version, warnings } = await api.unary(ConfigService.method.publishConfig, { ...scope, ...request });
         keep(undefined);
-        go(address);
         return [`Version ${version} is published.`, ...warnings.map((warning) => `Warning: ${warning}.`)].join(" ");
       } catch (error) {
         if (error instanceof ConflictError) {
           return undefined; // the editor shows the conflict
         }
-        throw inOwnWords(error);
+        throw error;
       }
     },
   });
+}
+
+/** The CLI reads each `--label` as CSV if it has several equals signs. */
+function labelFlags(labels: Readonly<Record<string, string>>): string[] {
+  return Object.entries(labels).map(([name, value]) =>
+    value.includes("=") ? `"${`${name}=${value}`.replaceAll('"', '""')}"` : `${name}=${value}`,
+  );
 }

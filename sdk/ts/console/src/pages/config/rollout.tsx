@@ -1,15 +1,14 @@
-import { FlotillaError } from "#sdk/errors.js";
+import { useSignal } from "@preact/signals";
 import { ConfigService, type Rollout } from "#sdk/gen/flotilla/v1/config_pb.js";
-import { may, namespace } from "../../access.js";
-import { usePoll } from "../../poll.js";
+import { may } from "../../access.js";
 import { api } from "../../session.js";
-import { ask } from "../../ui/act.js";
+import { ActDialog, openDialog } from "../../ui/act.js";
 import { changeCommand } from "../../ui/command.js";
-import { Diff } from "../../ui/diff.js";
-import { Card, Loaded } from "../../ui/page.js";
+import { TextField } from "../../ui/form.js";
+import { Card, Notice } from "../../ui/page.js";
 import { Bar, Name } from "../../ui/values.js";
 import { Reach } from "./reach.js";
-import { readVersion } from "./read.js";
+import { review } from "./read.js";
 
 interface Props {
   readonly name: string;
@@ -24,6 +23,9 @@ export function RolloutCard(props: Props) {
     <>
       <button type="button" class="destructive" onClick={() => endRollout(props, false)}>
         Abort…
+      </button>
+      <button type="button" onClick={() => openDialog(<Widen {...props} />)}>
+        Widen…
       </button>
       <button type="button" class="primary" onClick={() => endRollout(props, true)}>
         Promote…
@@ -41,45 +43,44 @@ export function RolloutCard(props: Props) {
   );
 }
 
+function Widen({ name, rollout }: Props) {
+  const typed = useSignal(String(rollout.percent ?? 100));
+  const percent = /^\d+(\.\d+)?$/.test(typed.value.trim()) ? Number(typed.value) : Number.NaN;
+  const { version, labels } = rollout;
+  return (
+    <ActDialog
+      title={[`Widen the rollout of version ${version} of `, <Name key="name" of={name} />]}
+      verb="Set percentage"
+      problem={percent <= 100 ? undefined : "The percentage must be a number from 0 to 100."}
+      body={
+        <>
+          <TextField label="Rollout percentage" value={typed} hint={["It is now served to ", <Reach key="reach" of={rollout} />, "."]} />
+          {percent < (rollout.percent ?? 100) && <Notice tone="warn">This narrows the rollout, so some clients lose this version.</Notice>}
+        </>
+      }
+      command={changeCommand("config rollout", [name], { percent: String(percent), "if-version": String(version) })}
+      said={`The rollout is now at ${percent} %.`}
+      run={(scope) =>
+        api.unary(ConfigService.method.setRollout, { ...scope, name, rollout: { version, percent, labels }, ifRollout: rollout })
+      }
+    />
+  );
+}
+
 function endRollout({ name, rollout: { version }, current }: Props, promote: boolean): void {
-  const named = { namespace: namespace.value, name };
-  ask({
+  review(name, promote ? current : version, promote ? version : current, {
     title: [promote ? "Promote" : "Abort", ` version ${version} of `, <Name key="name" of={name} />, "?"],
     verb: promote ? "Promote to all clients" : "Abort rollout",
     ...(!promote && { confirm: name }),
     body: (
-      <>
-        <p>
-          {promote
-            ? `All clients get version ${version} immediately.`
-            : `Its clients ${current === 0n ? "lose the document" : `return to version ${current}`}. Version ${version} stays in the history.`}
-        </p>
-        <Changes name={name} versions={promote ? [current, version] : [version, current]} />
-      </>
+      <p>
+        {promote
+          ? `All clients get version ${version} immediately.`
+          : `Its clients ${current === 0n ? "lose the document" : `return to version ${current}`}. Version ${version} stays in the history.`}
+      </p>
     ),
     command: changeCommand("config rollout", [name], { promote, abort: !promote, "if-version": String(version) }),
-    run: async (requestId) => {
-      try {
-        await api.unary(ConfigService.method.endRollout, { ...named, version, promote, requestId });
-      } catch (error) {
-        if (!(error instanceof FlotillaError && error.reason === "ROLLOUT_DIFFERS")) {
-          throw error;
-        }
-        const now = await api.unary(ConfigService.method.getConfig, { ...named, withoutBody: true });
-        const state = now.rollout
-          ? `version ${now.rollout.version} is being rolled out`
-          : `all clients get ${now.currentVersion === 0n ? "no document" : `version ${now.currentVersion}`}`;
-        throw new Error(`Someone else has ended the rollout of version ${version}, and ${state}. Nothing was changed.`);
-      }
-      return `Version ${version} was ${promote ? "promoted" : "aborted"}.`;
-    },
+    said: `Version ${version} was ${promote ? "promoted" : "aborted"}.`,
+    run: (scope) => api.unary(ConfigService.method.endRollout, { ...scope, name, version, promote }),
   });
-}
-
-function Changes({ name, versions }: { name: string; versions: readonly [bigint, bigint] }) {
-  const polled = usePoll((signal) => Promise.all(versions.map((version) => readVersion(name, version, signal))), [], {
-    everyMs: Number.POSITIVE_INFINITY,
-  });
-  const none = new Uint8Array();
-  return <Loaded of={polled}>{([before, after]) => <Diff before={before?.body ?? none} after={after?.body ?? none} />}</Loaded>;
 }

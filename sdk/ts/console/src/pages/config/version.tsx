@@ -1,12 +1,10 @@
-import { ConflictError } from "#sdk/errors.js";
 import { type ConfigDocument, ConfigService, type GetConfigResponse } from "#sdk/gen/flotilla/v1/config_pb.js";
-import { may, namespace } from "../../access.js";
+import { may } from "../../access.js";
 import { moment, msOf } from "../../format.js";
-import { usePoll } from "../../poll.js";
+import { never, usePoll } from "../../poll.js";
 import { go, here, param } from "../../route.js";
 import { api } from "../../session.js";
 import { textOf } from "../../text.js";
-import { ask } from "../../ui/act.js";
 import { Author, type Authors } from "../../ui/author.js";
 import { Command, changeCommand, command } from "../../ui/command.js";
 import { Diff } from "../../ui/diff.js";
@@ -14,7 +12,7 @@ import { Card, Empty, Facts, Loaded, Notice } from "../../ui/page.js";
 import { Value } from "../../ui/value.js";
 import { Name } from "../../ui/values.js";
 import { beginDraft } from "./editor.js";
-import { inOwnWords, readVersion } from "./read.js";
+import { readVersion, review } from "./read.js";
 
 /** versionIn parses a version number from a URL parameter. */
 export function versionIn(name: string): bigint | undefined {
@@ -33,21 +31,15 @@ interface VersionProps {
 /** Version shows one version of a document: its diff against another version, and its full content. */
 export function Version({ name, number, state, others, authors }: VersionProps) {
   // Version numbers jump after a restore or a rewind. The other versions are listed newest first.
-  const from = versionIn("from") ?? others.find(({ version }) => version < number)?.version ?? number - 1n;
-  const polled = usePoll(
-    async (signal) => {
-      const [shown, earlier, served] = await Promise.all(
-        [number, from, state.currentVersion].map((version) => readVersion(name, version, signal)),
-      );
-      return { shown, earlier, served };
-    },
-    [number, from, state.currentVersion],
-    { everyMs: Number.POSITIVE_INFINITY, keep: true },
-  );
+  const from = versionIn("from") ?? others.find(({ version, aborted }) => version < number && !aborted)?.version ?? number - 1n;
+  const polled = usePoll((signal) => Promise.all([number, from].map((version) => readVersion(name, version, signal))), [number, from], {
+    everyMs: never,
+    keep: true,
+  });
   return (
     <div class="page">
       <Loaded of={polled}>
-        {({ shown, earlier, served }) => {
+        {([shown, earlier]) => {
           if (shown === undefined) {
             return (
               <Card>
@@ -58,12 +50,12 @@ export function Version({ name, number, state, others, authors }: VersionProps) 
           const acts = may("config-publish", name) && (
             <>
               {shown.version !== state.currentVersion && shown.version !== state.rollout?.version && (
-                <button type="button" onClick={() => rollBack(shown, served, state)}>
+                <button type="button" onClick={() => rollBack(shown, state)}>
                   Roll back to this
                 </button>
               )}
               {textOf(shown.body) !== undefined && (
-                <button type="button" class="primary" onClick={() => beginDraft(name, shown, state.newestVersion)}>
+                <button type="button" class="primary" onClick={() => beginDraft(name, shown, state)}>
                   Edit
                 </button>
               )}
@@ -117,27 +109,18 @@ export function Version({ name, number, state, others, authors }: VersionProps) 
   );
 }
 
-function rollBack(to: ConfigDocument, served: ConfigDocument | undefined, { newestVersion, rollout }: GetConfigResponse): void {
-  const { name, version } = to;
+function rollBack({ name, version, body }: ConfigDocument, { newestVersion, currentVersion, rollout }: GetConfigResponse): void {
   const promote = rollout !== undefined;
-  const request = {
-    namespace: namespace.value,
-    name,
-    version,
-    expectedVersion: newestVersion,
-    replacesRollout: rollout?.version ?? 0n,
-    promote,
-  };
-  ask({
+  const request = { name, version, expectedVersion: newestVersion, replacesRollout: rollout?.version ?? 0n, promote };
+  review(name, currentVersion, body, {
     title: `Roll back to version ${version}?`,
     verb: "Roll back",
     body: (
       <>
+        {rollout && <Notice tone="warn">This ends the rollout of version {String(rollout.version)}.</Notice>}
         <p>
           This publishes a new version of <Name of={name} /> to all clients immediately, with these changes:
         </p>
-        <Diff before={served?.body ?? new Uint8Array()} after={to.body} />
-        {rollout && <Notice tone="warn">This ends the rollout of version {String(rollout.version)}.</Notice>}
       </>
     ),
     command: changeCommand("config rollback", [name, String(version)], {
@@ -145,21 +128,10 @@ function rollBack(to: ConfigDocument, served: ConfigDocument | undefined, { newe
       "replaces-rollout": rollout && String(rollout.version),
       promote,
     }),
-    run: async (requestId) => {
-      try {
-        const made = await api.unary(ConfigService.method.rollbackConfig, { ...request, requestId });
-        go(here({ version: undefined, from: undefined, before: undefined }));
-        return `Version ${version} was republished as version ${made.version}.`;
-      } catch (error) {
-        if (!(error instanceof ConflictError)) {
-          throw inOwnWords(error);
-        }
-        const { versions } = await api.unary(ConfigService.method.listConfigVersions, { namespace: request.namespace, name, limit: 1 });
-        const faster = versions[0]
-          ? `${versions[0].author} has just published version ${versions[0].version}`
-          : "The document has been deleted";
-        throw new Error(`${faster}. Nothing was rolled back. Review the change first.`);
-      }
+    next: here({ version: undefined, from: undefined, before: undefined }),
+    run: async (scope) => {
+      const made = await api.unary(ConfigService.method.rollbackConfig, { ...scope, ...request });
+      return `Version ${version} was republished as version ${made.version}.`;
     },
   });
 }

@@ -6,10 +6,10 @@ import { KV } from "#sdk/kv.js";
 import { may, namespace } from "../../access.js";
 import { fromEditable } from "../../editable.js";
 import { count } from "../../format.js";
-import { go, here } from "../../route.js";
+import { here } from "../../route.js";
 import { api } from "../../session.js";
 import { indented, spell, unspell } from "../../text.js";
-import { type Act, ActDialog, ask } from "../../ui/act.js";
+import { type Act, ActDialog, ask, type Effect } from "../../ui/act.js";
 import { changeCommand, commandWithValue } from "../../ui/command.js";
 import { Diff } from "../../ui/diff.js";
 import { TextField } from "../../ui/form.js";
@@ -19,10 +19,9 @@ import { type Draft, draftFrom, draftOf, keeper } from "./drafts.js";
 import { invalidTtl, TtlField, ttlSeconds } from "./ttl.js";
 
 /** writeOf saves a draft, and then shows the key. After a conflict, the draft stays open next to the other version. */
-function writeOf(key: Uint8Array, draft: Draft, newKeySeconds?: number): Pick<Act, "command" | "run"> {
+function writeOf(key: Uint8Array, draft: Draft, newKeySeconds?: number): Pick<Act, "command" | "conflict" | "next"> & Effect {
   const { base } = draft;
-  const [kv, keep] = [new KV(api, namespace.value), keeper(spell(key))];
-  const address = here({ key: spell(key), from: undefined, to: undefined });
+  const [keep, mayRead] = [keeper(spell(key)), may("read", key)];
   const value = fromEditable(draft.text, draft.format);
   const keepLease = base?.lease !== undefined;
   return {
@@ -32,27 +31,26 @@ function writeOf(key: Uint8Array, draft: Draft, newKeySeconds?: number): Pick<Ac
       "keep-lease": keepLease,
       ttl: newKeySeconds !== undefined && `${newKeySeconds}s`,
     }),
-    run: async (requestId) => {
-      let saved = true;
+    conflict: base ? undefined : "This key already exists. Open it to change its value or TTL.",
+    next: here({ key: spell(key), from: undefined, to: undefined }),
+    run: async ({ namespace, requestId }) => {
       try {
-        await kv.put(key, value, {
+        await new KV(api, namespace).put(key, value, {
           requestId,
           ...(base
             ? { ifRevision: base.revision, ...(keepLease && { keepLease }) }
             : { ifAbsent: true, ...(newKeySeconds !== undefined && { ttlMs: newKeySeconds * 1000 }) }),
         });
       } catch (error) {
-        if (!(error instanceof ConflictError && may("read", key))) {
+        // A draft would lose the TTL of a new key.
+        if (!(error instanceof ConflictError && mayRead && newKeySeconds === undefined)) {
           throw error;
         }
-        if (newKeySeconds !== undefined) {
-          throw new Error("This key already exists. Open it to change its value or TTL."); // a draft would lose the TTL
-        }
-        saved = false;
+        keep(draft);
+        return undefined;
       }
-      keep(saved ? undefined : draft);
-      go(address, base !== undefined);
-      return saved && [<Name key="name" of={key} />, base ? " was saved." : " was created."];
+      keep(undefined);
+      return [<Name key="name" of={key} />, base ? " was saved." : " was created."];
     },
   };
 }
@@ -100,7 +98,6 @@ export function saveKey(key: Uint8Array, draft: Draft): void {
 }
 
 export function deleteKey({ keyBytes: key, revision }: Entry): void {
-  const kv = new KV(api, namespace.value);
   ask({
     title: ["Delete ", <Name key="name" of={key} />, "?"],
     verb: "Delete key",
@@ -111,15 +108,7 @@ export function deleteKey({ keyBytes: key, revision }: Entry): void {
       </p>
     ),
     command: changeCommand("kv delete", [key], { "if-revision": String(revision) }),
-    run: async (requestId) => {
-      try {
-        await kv.delete(key, { ifRevision: revision, requestId });
-      } catch (error) {
-        throw error instanceof ConflictError
-          ? new Error("The key has changed, so nothing was deleted. Close this dialog and review it.")
-          : error;
-      }
-      return [<Name key="name" of={key} />, " was deleted."];
-    },
+    said: [<Name key="name" of={key} />, " was deleted."],
+    run: ({ namespace, requestId }) => new KV(api, namespace).delete(key, { ifRevision: revision, requestId }),
   });
 }

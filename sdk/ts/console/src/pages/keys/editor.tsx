@@ -1,4 +1,3 @@
-import { useSignal } from "@preact/signals";
 import { useEffect, useMemo, useRef } from "preact/hooks";
 import type { Entry } from "#sdk/entry.js";
 import { may } from "../../access.js";
@@ -6,7 +5,7 @@ import { formatHint } from "../../editable.js";
 import { count } from "../../format.js";
 import { spell } from "../../text.js";
 import { Conflict } from "../../ui/conflict.js";
-import { bound, TextField } from "../../ui/form.js";
+import { bound, DraftButtons, TextField } from "../../ui/form.js";
 import { Notice } from "../../ui/page.js";
 import { saveKey } from "./actions.js";
 import { type Draft, draftFrom, keeper } from "./drafts.js";
@@ -15,25 +14,14 @@ import { type Draft, draftFrom, keeper } from "./drafts.js";
 export function KeyEditor({ name, draft, current }: { name: Uint8Array; draft: Draft; current: Entry | undefined }) {
   const keep = keeper(spell(name));
   const form = useRef<HTMLFormElement>(null);
-  const discarding = useSignal(false);
   const focus = () => form.current?.querySelector("textarea")?.focus();
   useEffect(focus, []);
   const theirs = useMemo(() => draftFrom(current), [current]);
   const conflict = current?.revision !== draft.base?.revision;
   const allowed = may("write", name);
-  const edit = (text: string) => {
-    discarding.value = false;
-    keep({ ...draft, text });
-  };
   const resolve = (text: string) => {
     keep({ ...theirs, text, format: draft.format });
     focus();
-  };
-  const cancel = () => {
-    if (discarding.value || draft.text === draft.original) {
-      keep(undefined);
-    }
-    discarding.value = true;
   };
   const review = (event: Event) => {
     event.preventDefault();
@@ -44,7 +32,7 @@ export function KeyEditor({ name, draft, current }: { name: Uint8Array; draft: D
       <TextField
         label={conflict ? "Your value" : "Value"}
         rows={conflict ? 6 : 12}
-        value={bound(draft.text, edit)}
+        value={bound(draft.text, (text) => keep({ ...draft, text }))}
         hint={formatHint(draft.format)}
       />
       {conflict && (
@@ -63,14 +51,7 @@ export function KeyEditor({ name, draft, current }: { name: Uint8Array; draft: D
         </Conflict>
       )}
       {!allowed && <Notice tone="warn">You do not have permission to write this key.</Notice>}
-      <div class="row end">
-        <button type="button" class={discarding.value ? "danger" : undefined} onClick={cancel}>
-          {discarding.value ? "Yes, discard my changes" : "Cancel"}
-        </button>
-        <button type="submit" class="primary" disabled={conflict || !allowed}>
-          Review and save
-        </button>
-      </div>
+      <DraftButtons draft={draft} onDiscard={() => keep(undefined)} verb="Review and save" disabled={conflict || !allowed} />
     </form>
   );
 }

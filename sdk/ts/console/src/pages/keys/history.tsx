@@ -3,7 +3,7 @@ import type { Entry } from "#sdk/entry.js";
 import { CompactedError } from "#sdk/errors.js";
 import type { KV } from "#sdk/kv.js";
 import { count } from "../../format.js";
-import { usePoll } from "../../poll.js";
+import { never, usePoll } from "../../poll.js";
 import { go, here, param } from "../../route.js";
 import { Diff } from "../../ui/diff.js";
 import { Card, Loaded } from "../../ui/page.js";
@@ -27,13 +27,13 @@ export function History({ kv, newest }: { kv: KV; newest: Entry }) {
       return { before, after };
     },
     [from, to ?? newest],
-    { everyMs: Number.POSITIVE_INFINITY, keep: true },
+    { everyMs: never, keep: true },
   );
   const { before, after } = compared.value ?? {};
   // The list is not refreshed when the key changes, so that rows do not move under the pointer.
   const [listed, setListed] = useState({ upTo: newest, length: versionsAtOnce });
   const { value: found } = usePoll((signal) => versionsOf(kv, listed.upTo, listed.length, signal), [listed], {
-    everyMs: Number.POSITIVE_INFINITY,
+    everyMs: never,
     keep: true,
   });
   const versions = new Map(

@@ -6,7 +6,6 @@ import { count } from "../../format.js";
 import { pauseFor, usePoll } from "../../poll.js";
 import { api } from "../../session.js";
 import { spell } from "../../text.js";
-import { openDialog } from "../../ui/act.js";
 import { Command, command } from "../../ui/command.js";
 import { Card, Empty, Facts, Loaded, Notice } from "../../ui/page.js";
 import { Value } from "../../ui/value.js";
@@ -16,7 +15,7 @@ import { draftFrom, draftOf, keeper } from "./drafts.js";
 import { KeyEditor } from "./editor.js";
 import { History } from "./history.js";
 import { LeaseOfKey } from "./lease.js";
-import { ChangeTtl, Remaining } from "./ttl.js";
+import { changeTtl, Remaining } from "./ttl.js";
 
 interface Seen {
   /** The newest version seen, if any. */
@@ -64,7 +63,7 @@ export function KeyDetails({ name }: { name: Uint8Array }) {
       <button type="button" class="destructive" onClick={() => deleteKey(current)}>
         Delete…
       </button>
-      <button type="button" onClick={() => openDialog(<ChangeTtl entry={current} />)}>
+      <button type="button" onClick={() => changeTtl(kv, current)}>
         {current.lease === undefined ? "Set TTL…" : "Change TTL…"}
       </button>
       <button type="button" class="primary" onClick={() => keeper(spell(name))(draftFrom(current))}>

@@ -1,35 +1,19 @@
-import { FlotillaError } from "#sdk/errors.js";
-import { LeaseService } from "#sdk/gen/flotilla/v1/lease_pb.js";
 import { LockService } from "#sdk/gen/flotilla/v1/lock_pb.js";
-import { may, maySee, namespace } from "../../access.js";
+import { maySee } from "../../access.js";
 import { msOf, span } from "../../format.js";
-import { usePoll } from "../../poll.js";
+import { read, usePoll } from "../../poll.js";
 import { href } from "../../route.js";
-import { api } from "../../session.js";
 import { Notice } from "../../ui/page.js";
 import { Name } from "../../ui/values.js";
+import { askLease } from "../locks/lease.js";
 
 /** LeaseOfKey shows when a key expires and which locks share its lease, subject to the credential's permissions. */
 export function LeaseOfKey({ lease }: { lease: bigint }) {
-  const { value: times } = usePoll(
-    async (signal) => {
-      try {
-        return may("lease")
-          ? await api.unary(LeaseService.method.getLease, { namespace: namespace.value, id: lease }, { signal })
-          : undefined;
-      } catch (error) {
-        if (error instanceof FlotillaError && error.reason === "LEASE_NOT_FOUND") {
-          return undefined; // the key will soon show as deleted
-        }
-        throw error;
-      }
-    },
-    [lease],
-  );
+  const { value: times } = usePoll((signal) => askLease(lease, false, signal), [lease]);
   // The API cannot look up locks by lease, so this occasionally scans the first holders of the first 1,000 locks.
   const { value: locks = [] } = usePoll(
     async (signal) => {
-      const listed = maySee("lock") ? await api.unary(LockService.method.listLocks, { namespace: namespace.value }, { signal }) : undefined;
+      const listed = maySee("lock") ? await read(LockService.method.listLocks, {}, signal) : undefined;
       return listed?.locks.filter(({ holders }) => holders.some((holder) => holder.lease === lease)).slice(0, 10);
     },
     [lease],

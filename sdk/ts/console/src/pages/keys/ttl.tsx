@@ -1,12 +1,10 @@
 import { useSignal } from "@preact/signals";
 import type { Entry } from "#sdk/entry.js";
-import { ConflictError } from "#sdk/errors.js";
 import { KV } from "#sdk/kv.js";
-import { namespace } from "../../access.js";
 import { span } from "../../format.js";
 import { pauseFor, usePoll } from "../../poll.js";
 import { api } from "../../session.js";
-import { ActDialog } from "../../ui/act.js";
+import { ActDialog, openLoaded, type Scope } from "../../ui/act.js";
 import { changeCommand } from "../../ui/command.js";
 import { type Bound, CheckField, TextField } from "../../ui/form.js";
 import { Name } from "../../ui/values.js";
@@ -23,6 +21,14 @@ export function ttlSeconds(text: string): number | undefined {
     seconds += Number(amount) * (unitSeconds[unit.charAt(0)] ?? 0);
   }
   return seconds > 0 && text.replaceAll(part, "").trim() === "" ? seconds : undefined;
+}
+
+/** ttlText is the inverse of `ttlSeconds`. */
+function ttlText(seconds: number): string {
+  const amounts = { d: seconds / 86_400, h: (seconds / 3600) % 24, m: (seconds / 60) % 60, s: seconds % 60 };
+  return Object.entries(amounts)
+    .flatMap(([unit, amount]) => (amount >= 1 ? Math.floor(amount) + unit : []))
+    .join(" ");
 }
 
 export function TtlField({ value, optional = false }: { value: Bound<string>; optional?: boolean }) {
@@ -43,23 +49,23 @@ export function Remaining({ kv, entry }: { kv: KV; entry: Entry }) {
   return <>{error ? "with its lease" : (value ?? "…")}</>;
 }
 
-/** ChangeTtl sets, changes or removes the TTL of the version that the user saw. */
-export function ChangeTtl({ entry: { keyBytes: key, revision, lease } }: { entry: Entry }) {
-  const kv = new KV(api, namespace.value);
-  const [text, remove] = [useSignal("1h"), useSignal(false)];
+/** changeTtl sets, changes or removes the TTL of the version that the user saw. The form starts at the time that the key has left. */
+export function changeTtl(kv: KV, entry: Entry): void {
+  openLoaded(
+    ["TTL of ", <Name key="name" of={entry.keyBytes} />],
+    async (signal) => (entry.lease === undefined ? undefined : (await kv.getWithTtl(entry.keyBytes, { signal }))?.remainingMs),
+    (leftMs = 3_600_000) => <TtlForm entry={entry} initial={ttlText(Math.ceil(leftMs / 1000))} />,
+  );
+}
+
+function TtlForm({ entry: { keyBytes: key, revision, lease }, initial }: { entry: Entry; initial: string }) {
+  const [text, remove] = [useSignal(initial), useSignal(false)];
   const seconds = ttlSeconds(text.value) ?? 0;
   const name = <Name key="name" of={key} />;
   const condition = { "if-revision": String(revision) };
-  const run = async (requestId: string) => {
-    const [removes, options] = [remove.value, { requestId, ifRevision: revision }];
-    try {
-      await (removes ? kv.removeTtl(key, options) : kv.setTtl(key, seconds * 1000, options));
-    } catch (error) {
-      throw error instanceof ConflictError
-        ? new Error("The key has changed or expired, so its TTL was not changed. Close this dialog and review it.")
-        : error;
-    }
-    return [name, removes ? " no longer expires." : ` expires in ${span(seconds * 1000)}.`];
+  const run = ({ namespace, requestId }: Scope) => {
+    const [kv, options] = [new KV(api, namespace), { requestId, ifRevision: revision }];
+    return remove.value ? kv.removeTtl(key, options) : kv.setTtl(key, seconds * 1000, options);
   };
   return (
     <ActDialog
@@ -76,6 +82,7 @@ export function ChangeTtl({ entry: { keyBytes: key, revision, lease } }: { entry
       command={
         remove.value ? changeCommand("kv remove-ttl", [key], condition) : changeCommand("kv set-ttl", [key, `${seconds}s`], condition)
       }
+      said={[name, remove.value ? " no longer expires." : ` expires in ${span(seconds * 1000)}.`]}
       run={run}
     />
   );

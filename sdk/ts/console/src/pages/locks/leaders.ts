@@ -1,10 +1,7 @@
 // A lock listing omits leader values, so each election requires a separate call.
-import { FlotillaError } from "#sdk/errors.js";
 import { ElectionService, type Leadership } from "#sdk/gen/flotilla/v1/election_pb.js";
 import type { Lock } from "#sdk/gen/flotilla/v1/lock_pb.js";
-import { namespace } from "../../access.js";
-import { usePoll } from "../../poll.js";
-import { api } from "../../session.js";
+import { absentOn, read, usePoll } from "../../poll.js";
 
 /** The number of cached leaders to refresh per poll, because a leader can change its value. */
 const rechecked = 2;
@@ -12,14 +9,8 @@ const rechecked = 2;
 const callMs = 150;
 
 export async function leaderOf(name: string, signal: AbortSignal): Promise<Leadership | undefined> {
-  try {
-    return (await api.unary(ElectionService.method.leader, { namespace: namespace.value, name }, { signal })).leader;
-  } catch (error) {
-    if (error instanceof FlotillaError && error.reason === "LOCK_DIFFERS") {
-      return undefined; // the name now belongs to a lock
-    }
-    throw error;
-  }
+  // The name may belong to a lock by now.
+  return (await read(ElectionService.method.leader, { name }, signal).catch(absentOn("LOCK_DIFFERS")))?.leader;
 }
 
 interface Known {

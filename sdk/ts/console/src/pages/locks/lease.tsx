@@ -1,34 +1,27 @@
-import { FlotillaError } from "#sdk/errors.js";
 import { type GetLeaseResponse, LeaseService } from "#sdk/gen/flotilla/v1/lease_pb.js";
-import { may, namespace } from "../../access.js";
+import { may } from "../../access.js";
 import { count, msOf, span } from "../../format.js";
-import { pauseFor, usePoll } from "../../poll.js";
+import { absentOn, pauseFor, read, usePoll } from "../../poll.js";
 import { href } from "../../route.js";
-import { api } from "../../session.js";
 import { spell, unspell } from "../../text.js";
 import { Facts } from "../../ui/page.js";
 import { Bar, Name } from "../../ui/values.js";
 
 const keysShown = 8;
 
-/** askLease returns undefined if the lease has just ended or the credential cannot read it. */
-async function askLease(id: bigint, keys: boolean, signal: AbortSignal): Promise<GetLeaseResponse | undefined> {
-  try {
-    return await api.unary(LeaseService.method.getLease, { namespace: namespace.value, id, keys }, { signal });
-  } catch (error) {
-    if (error instanceof FlotillaError && (error.reason === "LEASE_NOT_FOUND" || error.reason === "PERMISSION_DENIED")) {
-      return undefined;
-    }
-    throw error;
-  }
+/** askLease returns null if the lease has just ended or the credential cannot read it. */
+export async function askLease(id: bigint, keys: boolean, signal: AbortSignal): Promise<GetLeaseResponse | null> {
+  return may("lease")
+    ? read(LeaseService.method.getLease, { id, keys }, signal).catch(absentOn("LEASE_NOT_FOUND", "PERMISSION_DENIED"))
+    : null;
 }
 
 /** Lease shows whether a holder is alive, and which keys are attached to its lease. */
 export function Lease({ id }: { id: bigint }) {
-  const { value: times } = usePoll(async (signal) => (may("lease") ? askLease(id, false, signal) : undefined), [id]);
+  const { value: times } = usePoll((signal) => askLease(id, false, signal), [id]);
   const { value: keys } = usePoll(
     async (signal) => {
-      const all = may("lease") ? (await askLease(id, true, signal))?.keys : undefined;
+      const all = (await askLease(id, true, signal))?.keys;
       const bytes = all?.reduce((n, key) => n + key.length + 100, 0) ?? 0;
       return all && { first: all.slice(0, keysShown).map(spell), count: all.length, bytes };
     },

@@ -1,8 +1,8 @@
 import { type Lock, LockService } from "#sdk/gen/flotilla/v1/lock_pb.js";
 import { namespace } from "../../access.js";
 import { count, size } from "../../format.js";
+import { read } from "../../poll.js";
 import { here, param } from "../../route.js";
-import { api } from "../../session.js";
 import { textOf } from "../../text.js";
 import { command } from "../../ui/command.js";
 import { type Column, Filter, Pager, shownPrefix, Table, useListing } from "../../ui/list.js";
@@ -16,7 +16,7 @@ const actions = ["inspect", "lock"] as const;
 
 export function LockList() {
   const listed = useListing(actions, async (window, signal) => {
-    const { locks, more } = await api.unary(LockService.method.listLocks, { namespace: namespace.value, ...window }, { signal });
+    const { locks, more } = await read(LockService.method.listLocks, window, signal);
     return { locks, more, page: JSON.stringify(window) };
   });
   const leaderValue = useLeaderValues(listed.value?.locks ?? [], listed.value?.page ?? "");

@@ -1,7 +1,5 @@
 import { type Lock, type LockClaim, LockService } from "#sdk/gen/flotilla/v1/lock_pb.js";
-import { namespace } from "../../access.js";
-import { type Polled, usePoll } from "../../poll.js";
-import { api } from "../../session.js";
+import { type Polled, read, usePoll } from "../../poll.js";
 import { leaderOf } from "./leaders.js";
 
 /** A Change is the difference in holders between two polls. It misses holders that acquired and released in between. */
@@ -32,7 +30,7 @@ const holderMs = 2;
 export function useLock(name: string): Polled<Watched> {
   return usePoll<Watched>(
     async (signal, last) => {
-      const { lock } = await api.unary(LockService.method.getLock, { namespace: namespace.value, name }, { signal });
+      const { lock } = await read(LockService.method.getLock, { name }, signal);
       const leader = lock?.election ? await leaderOf(name, signal) : undefined;
       const change = { at: Date.now(), came: onlyIn(lock, last?.lock), went: onlyIn(last?.lock, lock) };
       const changes = last && (change.came || change.went) ? [change, ...last.changes].slice(0, changesMax) : (last?.changes ?? []);

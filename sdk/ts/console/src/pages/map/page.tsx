@@ -1,6 +1,6 @@
 import "./map.css";
 import { about, count, counted, size } from "../../format.js";
-import { outage } from "../../poll.js";
+import { stale } from "../../poll.js";
 import { go, param } from "../../route.js";
 import { Spark } from "../../ui/chart.js";
 import { Icon } from "../../ui/icon.js";
@@ -64,7 +64,7 @@ function ClusterMap({ seen }: { seen: Seen }) {
   return (
     <>
       <Verdict cluster={cluster} at={seen.at} />
-      <div class="map" data-stale={outage.value !== undefined || undefined}>
+      <div class="map" data-stale={stale.value !== undefined || undefined}>
         <div class="map-main">
           <Totals seen={seen} />
           <Zones cluster={cluster} chosen={node} marked={marked} />

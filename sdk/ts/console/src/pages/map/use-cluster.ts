@@ -1,8 +1,7 @@
 // The map's requests and their poll intervals.
 import { AdminService } from "#sdk/gen/flotilla/admin/v1/admin_pb.js";
 import type { GetPlacementResponse, PlacementStep, PlanPlacementResponse } from "#sdk/gen/flotilla/admin/v1/placement_pb.js";
-import { type Polled, usePoll } from "../../poll.js";
-import { api } from "../../session.js";
+import { type Polled, read, usePoll } from "../../poll.js";
 import { type Cluster, clusterOf, sum, totalsOf } from "./model.js";
 
 export interface Seen {
@@ -22,7 +21,7 @@ const stepsAhead = 10;
 export function useCluster(): Polled<Seen> {
   return usePoll<Seen>(
     async (signal, last) => {
-      const told = await api.unary(AdminService.method.getPlacement, {}, { signal });
+      const told = await read(AdminService.method.getPlacement, {}, signal);
       const cluster = clusterOf(told);
       const { reads, writes } = totalsOf(cluster.nodes, cluster);
       const rates = [...(last?.rates ?? []), { reads, writes }].slice(-ratesKept);
@@ -62,8 +61,8 @@ export function useSteps({ layout, pauseMs }: Seen): Polled<Steps> {
   return usePoll(
     async (signal) => {
       const [{ steps }, plan] = await Promise.all([
-        api.unary(AdminService.method.listPlacementSteps, {}, { signal }),
-        api.unary(AdminService.method.planPlacement, { limit: stepsAhead }, { signal }),
+        read(AdminService.method.listPlacementSteps, {}, signal),
+        read(AdminService.method.planPlacement, { limit: stepsAhead }, signal),
       ]);
       return { taken: steps, plan };
     },
@@ -80,7 +79,7 @@ export function useShardOf(path: string, { pauseMs }: Seen): Polled<number | und
       if (path === "") {
         return undefined;
       }
-      const { shards } = await api.unary(AdminService.method.getPlacement, { tenant, namespace: namespace || "default" }, { signal });
+      const { shards } = await read(AdminService.method.getPlacement, { tenant, namespace: namespace || "default" }, signal);
       return shards[0] && Number(shards[0].id);
     },
     [path],

@@ -1,6 +1,6 @@
 // The headline of the map: the most severe problem, and its effect on tenants.
 import { clock, count, counted } from "../../format.js";
-import { outage } from "../../poll.js";
+import { stale } from "../../poll.js";
 import { spell } from "../../text.js";
 import { Icon } from "../../ui/icon.js";
 import type { Tone } from "../../ui/values.js";
@@ -92,7 +92,7 @@ function judge(cluster: Cluster): Judgement {
 
 export function Verdict({ cluster, at }: { cluster: Cluster; at: number }) {
   const { tone, headline, detail }: Judgement =
-    outage.value === undefined
+    stale.value === undefined || stale.value.reason !== undefined
       ? judge(cluster)
       : {
           tone: "bad",

@@ -1,13 +1,29 @@
 import { useSignal } from "@preact/signals";
 import { SettingsService } from "#sdk/gen/flotilla/v1/settings_pb.js";
-import { TenantService } from "#sdk/gen/flotilla/v1/tenant_pb.js";
-import { go, here, param } from "../../route.js";
+import { type Namespace, TenantService } from "#sdk/gen/flotilla/v1/tenant_pb.js";
+import { here, param } from "../../route.js";
 import { api } from "../../session.js";
-import { ActDialog, ask } from "../../ui/act.js";
+import { ActDialog, ask, requireUnchanged } from "../../ui/act.js";
 import { accountCommand } from "../../ui/command.js";
 import { CheckField, TextField } from "../../ui/form.js";
 
-const ifUnknown = "Close this dialog and check the list.";
+/** find reads a namespace from the list, which it starts just before the name. */
+async function find(name: string): Promise<Namespace | undefined> {
+  let pageToken = name.slice(0, -1).replace(/-+$/, "");
+  for (;;) {
+    const { namespaces, nextPageToken } = await api.unary(TenantService.method.listNamespaces, { pageToken });
+    if (nextPageToken === "" || nextPageToken >= name) {
+      return namespaces.find((one) => one.name === name);
+    }
+    pageToken = nextPageToken;
+  }
+}
+
+/** exists is false if the namespace was deleted, even if another has its name now. */
+async function exists({ name, createTime }: Namespace): Promise<boolean> {
+  const now = (await find(name))?.createTime;
+  return now?.seconds === createTime?.seconds && now?.nanos === createTime?.nanos;
+}
 
 export function NewNamespace() {
   const [typed, protect] = [useSignal(""), useSignal(false)];
@@ -24,16 +40,15 @@ export function NewNamespace() {
       }
       problem={/^[a-z0-9-]{0,63}$/.test(name) ? undefined : "Use up to 63 lowercase letters, digits and hyphens."}
       command={accountCommand("namespace create", [name], { protect: protect.value })}
-      ifUnknown={ifUnknown}
-      run={async () => {
-        await api.unary(TenantService.method.createNamespaces, { names: [name], deletionProtection: protect.value });
-        return `Namespace ${name} was created.`;
-      }}
+      applied={async () => (await find(name))?.deletionProtection === protect.value}
+      said={`Namespace ${name} was created.`}
+      run={() => api.unary(TenantService.method.createNamespaces, { names: [name], deletionProtection: protect.value })}
     />
   );
 }
 
-export function setProtection(name: string, on: boolean): void {
+export function setProtection(seen: Namespace): void {
+  const [name, on] = [seen.name, !seen.deletionProtection];
   ask({
     title: `Turn ${on ? "on" : "off"} deletion protection for ${name}?`,
     verb: on ? "Protect" : "Unprotect",
@@ -45,28 +60,28 @@ export function setProtection(name: string, on: boolean): void {
       </p>
     ),
     command: accountCommand(on ? "namespace protect" : "namespace unprotect", [name]),
-    ifUnknown,
     run: async () => {
+      requireUnchanged(await exists(seen));
       await api.unary(SettingsService.method.updateNamespace, { name, deletionProtection: on });
       return `Namespace ${name} is ${on ? "now" : "no longer"} protected.`;
     },
   });
 }
 
-export function deleteNamespace(name: string): void {
+export function deleteNamespace(seen: Namespace): void {
+  const { name } = seen;
   ask({
     title: `Delete namespace ${name}?`,
     verb: "Delete namespace",
     confirm: name,
     body: <p>This deletes all its keys, queues, locks, services, schedules, triggers and configuration. This cannot be undone.</p>,
     command: accountCommand("namespace delete", [name]),
-    ifUnknown,
+    said: `Namespace ${name} was deleted.`,
+    applied: async () => !(await exists(seen)),
+    next: param("ns") === name ? here({ ns: undefined }) : undefined,
     run: async () => {
+      requireUnchanged(await exists(seen));
       await api.unary(TenantService.method.deleteNamespaces, { names: [name] });
-      if (param("ns") === name) {
-        go(here({ ns: undefined }), true);
-      }
-      return `Namespace ${name} was deleted.`;
     },
   });
 }

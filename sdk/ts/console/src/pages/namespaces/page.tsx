@@ -1,7 +1,6 @@
 import { type Namespace, TenantService } from "#sdk/gen/flotilla/v1/tenant_pb.js";
-import { usePoll } from "../../poll.js";
+import { useRead } from "../../poll.js";
 import { href, param } from "../../route.js";
-import { api } from "../../session.js";
 import { openDialog } from "../../ui/act.js";
 import { type Column, Pager, pageSize, Table } from "../../ui/list.js";
 import { Card, Empty, Loaded, Page } from "../../ui/page.js";
@@ -11,10 +10,7 @@ import { TenantProtection } from "./tenant.js";
 
 export function NamespacesPage() {
   const pageToken = param("after");
-  const listed = usePoll((signal) => api.unary(TenantService.method.listNamespaces, { pageSize, pageToken }, { signal }), [pageToken], {
-    everyMs: 5000,
-    keep: true,
-  });
+  const listed = useRead(TenantService.method.listNamespaces, { pageSize, pageToken }, { everyMs: 5000, keep: true });
   return (
     <Page
       title="Namespaces"
@@ -77,11 +73,12 @@ const columns: readonly Column<Namespace>[] = [
   {
     title: "Actions",
     number: true,
-    cell: ({ name, deletionProtection }) => {
+    cell: (namespace) => {
+      const { name, deletionProtection } = namespace;
       const verb = deletionProtection ? "Unprotect" : "Protect";
       return (
         <div class="row-actions">
-          <button type="button" class="compact" aria-label={`${verb} ${name}`} onClick={() => setProtection(name, !deletionProtection)}>
+          <button type="button" class="compact" aria-label={`${verb} ${name}`} onClick={() => setProtection(namespace)}>
             {verb}
           </button>
           <button
@@ -90,7 +87,7 @@ const columns: readonly Column<Namespace>[] = [
             aria-label={`Delete ${name}`}
             disabled={deletionProtection}
             title={deletionProtection ? "Turn off deletion protection first" : undefined}
-            onClick={() => deleteNamespace(name)}
+            onClick={() => deleteNamespace(namespace)}
           >
             Delete
           </button>

@@ -1,5 +1,5 @@
 import { SettingsService } from "#sdk/gen/flotilla/v1/settings_pb.js";
-import { usePoll } from "../../poll.js";
+import { useRead } from "../../poll.js";
 import { api } from "../../session.js";
 import { ask } from "../../ui/act.js";
 import { accountCommand } from "../../ui/command.js";
@@ -11,7 +11,7 @@ const effect = (on: boolean) =>
     : "An operator can delete this tenant, unless it has a protected namespace.";
 
 export function TenantProtection() {
-  const tenant = usePoll((signal) => api.unary(SettingsService.method.getTenant, {}, { signal }), [], { everyMs: 10_000 });
+  const tenant = useRead(SettingsService.method.getTenant, {}, { everyMs: 10_000 });
   return (
     <Card title="Deletion protection for the tenant">
       <Loaded of={tenant}>
@@ -36,10 +36,7 @@ function setProtection(name: string, on: boolean): void {
     verb: on ? "Protect" : "Unprotect",
     body: <p>{effect(on)}</p>,
     command: accountCommand(on ? "tenant protect" : "tenant unprotect"),
-    ifUnknown: "It is safe to try again.",
-    run: async () => {
-      await api.unary(SettingsService.method.updateTenant, { deletionProtection: on });
-      return `Tenant ${name} is ${on ? "now" : "no longer"} protected.`;
-    },
+    said: `Tenant ${name} is ${on ? "now" : "no longer"} protected.`,
+    run: () => api.unary(SettingsService.method.updateTenant, { deletionProtection: on }),
   });
 }

@@ -1,11 +1,7 @@
-import { useRef } from "preact/hooks";
 import { SettingsService } from "#sdk/gen/flotilla/v1/settings_pb.js";
-import { usePoll } from "../../poll.js";
 import { api, identity } from "../../session.js";
-import { openDialog, useClose } from "../../ui/act.js";
+import { openLoaded } from "../../ui/act.js";
 import { accountCommand } from "../../ui/command.js";
-import { Dialog } from "../../ui/dialog.js";
-import { Loaded } from "../../ui/page.js";
 import { ListEditor } from "./editor.js";
 
 /** readAllowList reads the list of an API key, or of the tenant if the ID is empty. */
@@ -16,43 +12,31 @@ export async function readAllowList(keyId: string, signal?: AbortSignal) {
 
 /** editAllowList opens the editor for the list of an API key, or of the tenant if the ID is empty. */
 export function editAllowList(keyId: string): void {
-  openDialog(<AllowListEditor keyId={keyId} />);
-}
-
-function AllowListEditor({ keyId }: { keyId: string }) {
-  const close = useClose();
-  const polled = usePoll((signal) => readAllowList(keyId, signal), [], { everyMs: 3_600_000 });
-  // A later poll that fails must not discard the draft.
-  const first = useRef(polled.value);
-  first.current ??= polled.value;
   const tenant = identity.value?.name ?? "";
   const title = `Edit the allow-list of ${keyId ? `API key ${keyId}` : tenant}`;
-  if (first.current === undefined) {
-    return (
-      <Dialog title={title} onClose={close}>
-        <Loaded of={polled}>{() => null}</Loaded>
-      </Dialog>
-    );
-  }
-  return (
-    <ListEditor
-      title={title}
-      label="Allowed addresses"
-      owner={keyId || tenant}
-      opened={first.current}
-      hint={`One IP address or CIDR range per line, such as 203.0.113.0/24. All other addresses are rejected. Your address is ${first.current.callerAddress}.`}
-      ifEmpty={keyId ? "With an empty list, the key works wherever the tenant allows." : "An empty list allows every address."}
-      read={() => readAllowList(keyId)}
-      save={({ entries, ...rest }) => api.unary(SettingsService.method.setAllowList, { keyId, ranges: entries, ...rest }, {})}
-      command={({ entries, ifVersion, force }) =>
-        accountCommand(`allowlist ${entries.length > 0 ? "set" : "clear"}`, entries, {
-          key: keyId || undefined,
-          "if-version": String(ifVersion),
-          force,
-        })
-      }
-    >
-      {keyId !== "" && <p class="quiet">A key cannot widen its own list. That requires another admin credential, or the operator.</p>}
-    </ListEditor>
+  openLoaded(
+    title,
+    (signal) => readAllowList(keyId, signal),
+    (opened) => (
+      <ListEditor
+        title={title}
+        label="Allowed addresses"
+        owner={keyId || tenant}
+        opened={opened}
+        hint={`One IP address or CIDR range per line, such as 203.0.113.0/24. All other addresses are rejected. Your address is ${opened.callerAddress}.`}
+        ifEmpty={keyId ? "With an empty list, the key works wherever the tenant allows." : "An empty list allows every address."}
+        read={() => readAllowList(keyId)}
+        save={({ entries, ...rest }) => api.unary(SettingsService.method.setAllowList, { keyId, ranges: entries, ...rest }, {})}
+        command={({ entries, ifVersion, force }) =>
+          accountCommand(`allowlist ${entries.length > 0 ? "set" : "clear"}`, entries, {
+            key: keyId || undefined,
+            "if-version": String(ifVersion),
+            force,
+          })
+        }
+      >
+        {keyId !== "" && <p class="quiet">A key cannot widen its own list. That requires another admin credential, or the operator.</p>}
+      </ListEditor>
+    ),
   );
 }

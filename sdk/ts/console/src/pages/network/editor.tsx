@@ -90,7 +90,6 @@ export function ListEditor({ title, label, hint, owner, ifEmpty, opened, read, s
       verb="Save"
       command={command(change, { remove: without(base.value.entries, entries), add: without(entries, base.value.entries) })}
       run={run}
-      ifUnknown="It is safe to save again."
       problem={theirs.value && "The list was not saved. Merge their changes, then review it and save again."}
       {...((clears || change.force) && { confirm: owner })}
       body={

@@ -1,5 +1,5 @@
 import { type APIKey, TenantService } from "#sdk/gen/flotilla/v1/tenant_pb.js";
-import { usePoll } from "../../poll.js";
+import { usePoll, useRead } from "../../poll.js";
 import { param } from "../../route.js";
 import { api, identity } from "../../session.js";
 import { openDialog } from "../../ui/act.js";
@@ -98,7 +98,7 @@ const keyColumns: readonly Column<APIKey>[] = [
 ];
 
 function KeyLists() {
-  const keys = usePoll((signal) => api.unary(TenantService.method.listAPIKeys, {}, { signal }), [], { everyMs });
+  const keys = useRead(TenantService.method.listAPIKeys, {}, { everyMs });
   return (
     <Card flush title="API key allow-lists">
       <Loaded of={keys}>

@@ -2,15 +2,14 @@ import { useSignal } from "@preact/signals";
 import { encode } from "#sdk/bytes.js";
 import { fromMessage } from "#sdk/errors.js";
 import { type Queue, QueueService } from "#sdk/gen/flotilla/v1/queue_pb.js";
-import { may, namespace } from "../../access.js";
+import { may } from "../../access.js";
 import { counted } from "../../format.js";
-import { go, href } from "../../route.js";
+import { href } from "../../route.js";
 import { api } from "../../session.js";
-import { ActDialog, ask, openDialog } from "../../ui/act.js";
+import { ActDialog, ask, openDialog, type Scope } from "../../ui/act.js";
 import { changeCommand, commandWithValue } from "../../ui/command.js";
 import { Fields, SelectField, TextField } from "../../ui/form.js";
 import { Name } from "../../ui/values.js";
-import { outdatePeeks } from "./peek.js";
 
 export function QueueActions({ queue }: { queue: Queue }) {
   if (!may("queue-send", queue.name)) {
@@ -45,14 +44,11 @@ export function SendButton({ to }: { to?: Queue }) {
 function SendForm({ to }: { to: Queue | undefined }) {
   const [name, text, group, delay, priority] = [useSignal(""), useSignal(""), useSignal(""), useSignal(""), useSignal("0")];
   const [queue, body, seconds] = [to?.name ?? name.value.trim(), encode(text.value), delay.value.trim()];
-  // The server stores a rejected message's error under the request ID, so the next attempt needs another.
-  const rejections = useSignal(0);
-  const send = async (requestId: string) => {
+  const send = async (scope: Scope) => {
     const message = { body, group: group.value, priority: Number(priority.value), ...(seconds && { delay: { seconds: BigInt(seconds) } }) };
-    const request = { namespace: namespace.value, queue, messages: [message], requestId: `${requestId}.${rejections.value}` };
-    const [result] = (await api.unary(QueueService.method.sendMessages, request).finally(outdatePeeks)).results;
+    const request = { ...scope, queue, messages: [message] };
+    const [result] = (await api.unary(QueueService.method.sendMessages, request)).results;
     if (result?.error) {
-      rejections.value++;
       throw fromMessage(result.error);
     }
     return `Message ${result?.id} was sent.`;
@@ -87,28 +83,25 @@ function SendForm({ to }: { to: Queue | undefined }) {
   );
 }
 
-function purge({ name, ready, inFlight, delayed, dead, hasPushTarget }: Queue, remove: boolean): void {
-  const [request, list] = [{ namespace: namespace.value, queue: name, remove }, href("queues")];
-  const settings = hasPushTarget ? "settings and push target" : "settings";
+function purge({ name, ready, inFlight, delayed, dead }: Queue, remove: boolean): void {
+  const held = ready + inFlight + delayed;
   ask({
     title: [remove ? "Delete " : "Purge ", <Name key="name" of={name} />, "?"],
     verb: remove ? "Delete queue" : "Purge queue",
     confirm: name,
     body: (
       <p>
-        This deletes everything in the queue, currently <strong>{counted(ready + inFlight + delayed, "message")}</strong>, including delayed
-        and in-flight messages. Its {settings} are {remove ? "deleted too" : "kept"}. {dead > 0n && "Its dead letters are kept. "}This
+        This deletes everything in the queue, currently <strong>{counted(held, "message")}</strong>, including delayed and in-flight
+        messages. Its settings and any push target are {remove ? "deleted too" : "kept"}. {dead > 0n && "Its dead letters are kept. "}This
         cannot be undone.
       </p>
     ),
     command: changeCommand(remove ? "queue delete" : "queue purge", [name]),
-    run: async (requestId) => {
-      const { messages } = await api.unary(QueueService.method.purgeQueue, { ...request, requestId }).finally(outdatePeeks);
-      if (!remove) {
-        return `${counted(messages, "message was", "messages were")} deleted.`;
-      }
-      go(list);
-      return [<Name key="name" of={name} />, " was deleted."];
+    next: remove ? href("queues") : undefined,
+    run: async (scope) => {
+      // A backlog changes all the time, but a queue that was shown as empty must not lose messages.
+      const { messages } = await api.unary(QueueService.method.purgeQueue, { ...scope, queue: name, remove, ifEmpty: held === 0n });
+      return remove ? [<Name key="name" of={name} />, " was deleted."] : `${counted(messages, "message was", "messages were")} deleted.`;
     },
   });
 }

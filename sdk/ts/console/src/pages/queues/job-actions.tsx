@@ -1,7 +1,6 @@
-import { FlotillaError } from "#sdk/errors.js";
 import { type Job, JobState } from "#sdk/gen/flotilla/v1/job_pb.js";
 import { QueueService } from "#sdk/gen/flotilla/v1/queue_pb.js";
-import { may, namespace } from "../../access.js";
+import { may } from "../../access.js";
 import { api } from "../../session.js";
 import { ask } from "../../ui/act.js";
 import { changeCommand } from "../../ui/command.js";
@@ -27,7 +26,7 @@ export function JobActions({ job }: { job: Job }) {
 }
 
 function retry({ id, queue, currentQueue }: Job, dead: boolean): void {
-  const request = { namespace: namespace.value, queue: currentQueue, id };
+  const request = { queue: currentQueue, id };
   ask({
     title: dead ? `Retry job ${id}?` : `Run job ${id} now?`,
     verb: dead ? "Retry" : "Run now",
@@ -39,33 +38,23 @@ function retry({ id, queue, currentQueue }: Job, dead: boolean): void {
       <p>It skips the rest of its delay.</p>
     ),
     command: changeCommand("job retry", [queue, String(id)]),
-    run: async (requestId) => {
-      if (dead) {
-        await api.unary(QueueService.method.redriveMessage, { ...request, to: queue, requestId }).catch(explain);
-      } else {
-        await api.unary(QueueService.method.rescheduleMessage, { ...request, requestId }).catch(explain);
-      }
-      return `Job ${id} is ready to run.`;
-    },
+    said: `Job ${id} is ready to run.`,
+    run: (scope) =>
+      dead
+        ? api.unary(QueueService.method.redriveMessage, { ...scope, ...request, to: queue })
+        : api.unary(QueueService.method.rescheduleMessage, { ...scope, ...request }),
   });
 }
 
 function cancel({ id, queue, currentQueue }: Job): void {
-  const request = { namespace: namespace.value, queue: currentQueue, id, running: true };
+  const request = { queue: currentQueue, id, running: true };
   ask({
     title: `Cancel job ${id}?`,
     verb: "Cancel job",
     confirm: String(id),
     body: <p>Its message is deleted, so it cannot be retried. If it is running, its handler is signaled at the next heartbeat.</p>,
     command: changeCommand("job cancel", [queue, String(id)]),
-    run: async (requestId) => {
-      await api.unary(QueueService.method.cancelMessage, { ...request, requestId }).catch(explain);
-      return `Job ${id} was canceled.`;
-    },
+    said: `Job ${id} was canceled.`,
+    run: (scope) => api.unary(QueueService.method.cancelMessage, { ...scope, ...request }),
   });
-}
-
-function explain(error: unknown): never {
-  const moved = error instanceof FlotillaError && (error.reason === "MESSAGE_NOT_FOUND" || error.reason === "MESSAGE_IN_FLIGHT");
-  throw moved ? new Error("The job's state has changed. Close this dialog to see it.") : error;
 }

@@ -1,11 +1,9 @@
-import { FlotillaError } from "#sdk/errors.js";
 import { type Job, type JobFailure, JobService, JobState } from "#sdk/gen/flotilla/v1/job_pb.js";
 import { QueueService } from "#sdk/gen/flotilla/v1/queue_pb.js";
-import { maySee, namespace } from "../../access.js";
+import { maySee } from "../../access.js";
 import { count } from "../../format.js";
-import { usePoll } from "../../poll.js";
+import { absentOn, never, read, usePoll, useRead } from "../../poll.js";
 import { here, href } from "../../route.js";
-import { api } from "../../session.js";
 import { spell } from "../../text.js";
 import { Command, command } from "../../ui/command.js";
 import { type Column, Table } from "../../ui/list.js";
@@ -57,14 +55,7 @@ async function findJob(queue: string, id: string, signal: AbortSignal): Promise<
   if (!/^[1-9]\d{0,18}$/.test(id)) {
     throw new Error("A job ID is a positive whole number.");
   }
-  try {
-    return (await api.unary(JobService.method.getJob, { namespace: namespace.value, queue, id: BigInt(id) }, { signal })).job ?? null;
-  } catch (error) {
-    if (error instanceof FlotillaError && error.reason === "JOB_NOT_FOUND") {
-      return null;
-    }
-    throw error;
-  }
+  return (await read(JobService.method.getJob, { queue, id: BigInt(id) }, signal).catch(absentOn("JOB_NOT_FOUND")))?.job ?? null;
 }
 
 function JobCards({ job }: { job: Job }) {
@@ -108,10 +99,7 @@ function JobCards({ job }: { job: Job }) {
 
 /** A body never changes, so it is not polled. */
 function Body({ queue, id }: { queue: string; id: bigint }) {
-  const request = { namespace: namespace.value, queue, id };
-  const found = usePoll((signal) => api.unary(QueueService.method.getMessage, request, { signal }), [queue, id], {
-    everyMs: Number.POSITIVE_INFINITY,
-  });
+  const found = useRead(QueueService.method.getMessage, { queue, id }, { everyMs: never });
   return (
     <Card title="Message">
       <Loaded of={found}>

@@ -1,11 +1,9 @@
 import { useSignal } from "@preact/signals";
 import { type Job, JobService, JobState } from "#sdk/gen/flotilla/v1/job_pb.js";
 import { stateNumber } from "#sdk/job-info.js";
-import { namespace } from "../../access.js";
 import { count } from "../../format.js";
-import { usePoll } from "../../poll.js";
+import { useRead } from "../../poll.js";
 import { go, here, param } from "../../route.js";
-import { api } from "../../session.js";
 import { type Column, Pager, Table } from "../../ui/list.js";
 import { Card, Empty, Loaded } from "../../ui/page.js";
 import { Choice, Name, None, When } from "../../ui/values.js";
@@ -17,10 +15,8 @@ const jobsPerPage = 20;
 /** Jobs lists the jobs of a tracked queue in one state. */
 export function Jobs({ queue }: { queue: string }) {
   const state = states.find((one) => one === param("state")) ?? "running";
-  const request = { namespace: namespace.value, queue, state: stateNumber(state), limit: jobsPerPage, pageToken: param("jobs") };
-  const page = usePoll((signal) => api.unary(JobService.method.listJobs, request, { signal }), [state, request.pageToken], {
-    everyMs: 2000,
-  });
+  const request = { queue, state: stateNumber(state), limit: jobsPerPage, pageToken: param("jobs") };
+  const page = useRead(JobService.method.listJobs, request, { everyMs: 2000 });
   const tools = (
     <div class="row job-tools">
       <Choice label="Job state" of={states} value={state} onChange={(one) => go(here({ state: one, jobs: undefined }), true)} />

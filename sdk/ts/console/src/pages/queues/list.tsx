@@ -1,8 +1,8 @@
 import { QueueService } from "#sdk/gen/flotilla/v1/queue_pb.js";
-import { namespace, prefixesOf } from "../../access.js";
+import { prefixesOf } from "../../access.js";
 import { about, count, counted } from "../../format.js";
+import { read } from "../../poll.js";
 import { here, param } from "../../route.js";
-import { api } from "../../session.js";
 import { command } from "../../ui/command.js";
 import { type Column, Filter, Pager, shownPrefix, Table, useListing } from "../../ui/list.js";
 import { Card, Empty, Loaded, Page, Stat, Stats } from "../../ui/page.js";
@@ -31,7 +31,7 @@ export function QueueList() {
   const listed = useListing<Listed>(
     actions,
     async (window, signal) => {
-      const { queues, more } = await api.unary(QueueService.method.listQueues, { namespace: namespace.value, ...window }, { signal });
+      const { queues, more } = await read(QueueService.method.listQueues, window, signal);
       const rows = record(queues).map((seen) => {
         const [recent, forLetters] = [recentOf(seen.history), isForLetters(seen.queue.name, queues)];
         return { ...seen, recent, forLetters, verdict: judge(seen.queue, recent, forLetters) };
@@ -109,7 +109,7 @@ const columns: readonly Column<Row>[] = [
         <a href={here({ name: queue.name })}>
           <Name of={queue.name} max={48} />
         </a>
-        <State verdict={verdict} recent={recent} dead={queue.dead} />
+        <State queue={queue} verdict={verdict} recent={recent} />
       </div>
     ),
   },

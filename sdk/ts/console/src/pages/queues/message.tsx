@@ -1,32 +1,31 @@
 import { QueueService } from "#sdk/gen/flotilla/v1/queue_pb.js";
-import { namespace } from "../../access.js";
 import { count, size } from "../../format.js";
-import { usePoll } from "../../poll.js";
-import { api } from "../../session.js";
+import { absentOn, read } from "../../poll.js";
+import { openLoaded, useClose } from "../../ui/act.js";
 import { Command, command } from "../../ui/command.js";
 import { Dialog } from "../../ui/dialog.js";
-import { Facts, Loaded, Notice } from "../../ui/page.js";
+import { Facts, Notice } from "../../ui/page.js";
 import { Value } from "../../ui/value.js";
 import { Name, When } from "../../ui/values.js";
 import type { Glimpse } from "./peek.js";
 
-/** MessageDialog shows a complete message. Bodies are immutable, so the full body is fetched only once. */
-export function MessageDialog({ queue, glimpse, onClose }: { queue: string; glimpse: Glimpse; onClose: () => void }) {
-  const { id, deadFrom, reason } = glimpse;
-  const body = usePoll<Uint8Array>(
-    async (signal, last) => {
-      if (last !== undefined || glimpse.body.length === glimpse.size) {
-        return last ?? glimpse.body;
-      }
-      const { message } = await api.unary(QueueService.method.getMessage, { namespace: namespace.value, queue, id }, { signal });
-      return message?.body ?? glimpse.body;
-    },
-    [id],
-    { everyMs: Number.POSITIVE_INFINITY },
+/** openMessage shows a complete message. Bodies are immutable, so the full body is fetched only once. */
+export function openMessage(queue: string, glimpse: Glimpse): void {
+  const title = `${glimpse.deadFrom ? "Dead letter" : "Message"} ${glimpse.id}`;
+  const whole = (signal: AbortSignal) =>
+    read(QueueService.method.getMessage, { queue, id: glimpse.id }, signal).catch(absentOn("MESSAGE_NOT_FOUND"));
+  openLoaded(
+    title,
+    async (signal) => (glimpse.body.length < glimpse.size && (await whole(signal))?.message?.body) || glimpse.body,
+    (body) => <MessageDialog {...{ title, queue, glimpse, body }} />,
   );
+}
+
+function MessageDialog({ title, queue, glimpse, body }: { title: string; queue: string; glimpse: Glimpse; body: Uint8Array }) {
+  const { id, deadFrom, reason } = glimpse;
   const attributes = Object.entries(glimpse.attributes).sort();
   return (
-    <Dialog title={`${deadFrom ? "Dead letter" : "Message"} ${id}`} onClose={onClose}>
+    <Dialog title={title} onClose={useClose()} closeButton>
       {reason !== "" && (
         <Notice tone="warn">
           <bdi class="queue-reason">{reason}</bdi>
@@ -49,22 +48,11 @@ export function MessageDialog({ queue, glimpse, onClose }: { queue: string; glim
             )),
         }}
       />
-      <Loaded of={body}>
-        {(bytes) => (
-          <>
-            {bytes.length < glimpse.size && (
-              <Notice tone="warn">The message has left the queue. Only the start of its {size(glimpse.size)} is shown.</Notice>
-            )}
-            <Value of={bytes} name={`message-${id}`} />
-          </>
-        )}
-      </Loaded>
+      {body.length < glimpse.size && (
+        <Notice tone="warn">The message has left the queue. Only the start of its {size(glimpse.size)} is shown.</Notice>
+      )}
+      <Value of={body} name={`message-${id}`} />
       <Command text={command("queue get", [queue, String(id)])} />
-      <div class="row end dialog-foot">
-        <button type="button" onClick={onClose}>
-          Close
-        </button>
-      </div>
     </Dialog>
   );
 }

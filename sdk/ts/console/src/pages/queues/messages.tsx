@@ -1,19 +1,22 @@
 import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
+import { useEffect } from "preact/hooks";
 import { count, size } from "../../format.js";
 import type { Polled } from "../../poll.js";
 import { textOf } from "../../text.js";
 import { type Column, Pager, Table } from "../../ui/list.js";
 import { Card, Empty, Loaded } from "../../ui/page.js";
 import { Name, None, When } from "../../ui/values.js";
-import { MessageDialog } from "./message.js";
+import { openMessage } from "./message.js";
 import { type Glimpse, type Peeked, skipMax } from "./peek.js";
-import { maySendBack, SendAllBack, SendBack, SendSelectedBack } from "./send-back.js";
+import { maySendBack, SendAllBack, SendBack, sendBack } from "./send-back.js";
 
 interface Props {
   /** The queue that has the messages. */
   readonly queue: string;
   readonly total: bigint;
+  /** Set if there may be more than `total` messages. */
+  readonly atLeast?: boolean;
   readonly peeked: Polled<Peeked | undefined>;
   /** The URL parameter that selects the page. */
   readonly pager: string;
@@ -40,9 +43,9 @@ export function WaitingMessages(props: Props) {
 }
 
 export function DelayedMessages(props: Props) {
-  const { messages = [], skip = 0, endsShort } = props.peeked.value ?? {};
+  const { messages = [], skip = 0, complete } = props.peeked.value ?? {};
   const failed = messages.some(({ reason }) => reason);
-  const unlisted = endsShort && skip + messages.length < props.total;
+  const unlisted = complete && skip + messages.length < props.total;
   const columns: (Column<Glimpse> | false)[] = [
     { title: "Body", cell: (message) => <Beginning of={message} /> },
     failed && { title: "Last failure", minor: true, cell: ({ reason }) => <Reason of={reason} /> },
@@ -65,13 +68,14 @@ export function DelayedMessages(props: Props) {
   );
 }
 
-/** DeadLetters lists the dead letters in `queue`. `origin` is set if they are shown on another queue's page. */
-export function DeadLetters({ origin, ...props }: Props & { origin?: string }) {
+/** DeadLetters lists the dead letters in `queue`. On the page of another queue, `origin`, it lists only that queue's. */
+export function DeadLetters({ origin, ...all }: Props & { origin?: string }) {
+  const props = origin === undefined ? all : { ...all, ...ownLetters(all.peeked.value) };
   const letters = props.peeked.value?.messages ?? [];
   const columns: (Column<Glimpse> | false)[] = [
     { title: "Reason", cell: ({ reason }) => <Reason of={reason} /> },
     { title: "Body", minor: true, cell: (letter) => <Beginning of={letter} /> },
-    letters.some(({ deadFrom }) => deadFrom !== origin) && {
+    origin === undefined && {
       title: "From",
       minor: true,
       cell: ({ deadFrom }) => (deadFrom ? <Name of={deadFrom} max={30} /> : <None />),
@@ -85,11 +89,16 @@ export function DeadLetters({ origin, ...props }: Props & { origin?: string }) {
       cell: (letter) => <SendBack queue={props.queue} letter={letter} />,
     },
   ];
-  // The selection stores whole messages, so that it survives paging.
-  const selected = useSignal<readonly Glimpse[]>([]);
-  const isSelected = ({ id }: Glimpse) => selected.value.some((other) => other.id === id);
+  const known = props.peeked.value?.known ?? [];
+  const ids = useSignal<readonly bigint[]>([]);
+  const isSelected = ({ id }: Glimpse) => ids.value.includes(id);
+  const selected = known.filter(isSelected);
+  // A message that has left the list must not be selected if it returns.
+  useEffect(() => {
+    ids.value = ids.value.filter((id) => known.some((letter) => letter.id === id));
+  }, [props.peeked.value]);
   const select = (some: readonly Glimpse[], on: boolean) => {
-    selected.value = [...selected.value.filter(({ id }) => !some.some((letter) => letter.id === id)), ...(on ? some : [])];
+    ids.value = [...ids.value.filter((id) => !some.some((letter) => letter.id === id)), ...(on ? some.map(({ id }) => id) : [])];
   };
   const checkbox = (label: string, some: readonly Glimpse[]) =>
     some.length > 0 && (
@@ -106,13 +115,20 @@ export function DeadLetters({ origin, ...props }: Props & { origin?: string }) {
     all: checkbox("Select all on this page", movable),
     one: (letter: Glimpse) => movable.includes(letter) && checkbox(`Select message ${letter.id}`, [letter]),
   };
-  const tools = (
+  const tools = movable.length > 0 && (
     <>
-      {movable.length > 0 && <SendSelectedBack queue={props.queue} letters={selected.value} onDone={() => (selected.value = [])} />}
-      <SendAllBack queue={props.queue} total={props.total} shown={letters} />
+      <button type="button" disabled={selected.length === 0} onClick={() => sendBack(props.queue, selected)}>
+        Redrive selected ({selected.length})…
+      </button>
+      <SendAllBack queue={props.queue} source={origin} total={props.total} most={props.atLeast ? all.total : props.total} />
     </>
   );
   return <Messages {...props} title="Dead letters" columns={columns} tools={tools} selector={selector} />;
+}
+
+/** ownLetters counts the dead letters of one source. */
+export function ownLetters(peeked: Peeked | undefined): { total: bigint; atLeast: boolean } {
+  return { total: BigInt(peeked?.known.length ?? 0), atLeast: !peeked?.complete };
 }
 
 interface MessagesProps extends Props {
@@ -124,22 +140,22 @@ interface MessagesProps extends Props {
 }
 
 function Messages(props: MessagesProps) {
-  const { queue, total, peeked, title } = props;
-  const opened = useSignal<Glimpse | undefined>(undefined);
+  const { queue, total, atLeast, peeked, title } = props;
   const number: Column<Glimpse> = {
     title: "Message",
     control: props.selector?.all,
     cell: (message) => (
       <span class="number">
         {props.selector?.one(message)}
-        <button type="button" class="bare queue-open" aria-label={`Open message ${message.id}`} onClick={() => (opened.value = message)}>
+        <button type="button" class="bare queue-open" aria-label={`Open message ${message.id}`} onClick={() => openMessage(queue, message)}>
           {String(message.id)}
         </button>
       </span>
     ),
   };
-  const { messages = [], skip = 0, endsShort } = peeked.value ?? {};
+  const { messages = [], skip = 0, complete, known = [] } = peeked.value ?? {};
   const end = skip + messages.length;
+  const more = messages.length > 0 && end < total && end <= skipMax && (!complete || known.at(-1) !== messages.at(-1));
   return (
     <Card
       flush
@@ -147,7 +163,7 @@ function Messages(props: MessagesProps) {
         <>
           {title}{" "}
           {messages.length > 0 && (
-            <span class="quiet queue-range">{`${count(skip + 1)}–${count(end)} of ${count(Math.max(end, Number(total)))}`}</span>
+            <span class="quiet queue-range">{`${count(skip + 1)}–${count(end)} of ${atLeast ? "at least " : ""}${count(Math.max(end, Number(total)))}`}</span>
           )}
         </>
       }
@@ -167,16 +183,15 @@ function Messages(props: MessagesProps) {
           )
         }
       </Loaded>
-      <Pager name={props.pager} next={messages.length > 0 && !endsShort && end < total && end <= skipMax ? String(end) : undefined} />
-      {opened.value && <MessageDialog queue={queue} glimpse={opened.value} onClose={() => (opened.value = undefined)} />}
+      <Pager name={props.pager} next={more ? String(end) : undefined} />
     </Card>
   );
 }
 
 export function Reason({ of }: { of: string }) {
-  // A reason from `queue consume` starts with the exit status, and usually ends with the error.
+  // A reason from `queue consume` starts with the exit status, and usually ends with the error. So does a Python traceback.
   const lines = of.trim().split("\n");
-  const summary = lines[0]?.startsWith("the command ended with") ? (lines.at(-1) ?? of) : of;
+  const summary = /^(the command ended with|Traceback)/.test(lines[0] ?? "") ? (lines.at(-1) ?? of) : of;
   return of === "" ? <None /> : <Name of={summary.replace(/\s+/g, " ")} max={90} />;
 }
 

@@ -1,5 +1,5 @@
 import { type PushAttempt, PushService, PushState, type PushTarget } from "#sdk/gen/flotilla/v1/push_pb.js";
-import { may, namespace } from "../../access.js";
+import { may } from "../../access.js";
 import { api } from "../../session.js";
 import { type Act, ask } from "../../ui/act.js";
 import { changeCommand } from "../../ui/command.js";
@@ -14,20 +14,20 @@ interface Props {
 }
 
 /** PushActions shows the buttons that test, pause and resume a target, if the credential allows that. */
-export function PushActions({ of: { queue, state, settings }, onTested }: Props) {
+export function PushActions({ of: { queue, state, settings, version }, onTested }: Props) {
   if (!may("queue-push", queue) || !may("queue-receive", queue)) {
     return null;
   }
-  const named = { namespace: namespace.value, queue };
+  const named = { queue, ifVersion: version };
   const url = <Name of={settings?.url ?? ""} max={200} />;
   const test: Act = {
     title: "Send a test request?",
     verb: "Send test",
     body: <p>The cluster sends one signed request to {url}. The test changes neither the queue nor the target's health.</p>,
     command: changeCommand("push test", [queue]),
-    run: async () => {
+    run: async ({ namespace }) => {
       onTested(undefined);
-      const { attempt } = await api.unary(PushService.method.testPushTarget, named, { timeoutMs: testTimeoutMs });
+      const { attempt } = await api.unary(PushService.method.testPushTarget, { namespace, ...named }, { timeoutMs: testTimeoutMs });
       onTested(attempt);
       return attempt?.error ? undefined : "The target accepted the test.";
     },
@@ -37,20 +37,16 @@ export function PushActions({ of: { queue, state, settings }, onTested }: Props)
     verb: "Pause",
     body: <p>No new requests are sent to {url}. Running requests finish, and messages wait in the queue.</p>,
     command: changeCommand("push pause", [queue]),
-    run: async (requestId) => {
-      await api.unary(PushService.method.pausePushTarget, { ...named, requestId });
-      return "The push target is paused.";
-    },
+    said: "The push target is paused.",
+    run: (scope) => api.unary(PushService.method.pausePushTarget, { ...scope, ...named }),
   };
   const resume: Act = {
     title: "Resume the push target?",
     verb: "Resume",
     body: <p>Waiting messages are sent to {url} at full concurrency. If your API key is revoked or expires, the target is paused.</p>,
     command: changeCommand("push resume", [queue]),
-    run: async (requestId) => {
-      await api.unary(PushService.method.resumePushTarget, { ...named, requestId });
-      return "The push target has resumed.";
-    },
+    said: "The push target has resumed.",
+    run: (scope) => api.unary(PushService.method.resumePushTarget, { ...scope, ...named }),
   };
   const button = (act: Act) => (
     <button type="button" onClick={() => ask(act)}>

@@ -1,5 +1,4 @@
 import { useSignal } from "@preact/signals";
-import { FlotillaError } from "#sdk/errors.js";
 import {
   type GetPushTargetResponse,
   type PushAttempt,
@@ -9,10 +8,8 @@ import {
   PushState,
   type PushTarget,
 } from "#sdk/gen/flotilla/v1/push_pb.js";
-import { namespace } from "../../access.js";
 import { count, msOf } from "../../format.js";
-import { type Polled, usePoll } from "../../poll.js";
-import { api } from "../../session.js";
+import { absentOn, type Polled, read, usePoll } from "../../poll.js";
 import { Table } from "../../ui/list.js";
 import { Card, Empty, Facts, Loaded, Notice } from "../../ui/page.js";
 import { Badge, Name, type Tone, When } from "../../ui/values.js";
@@ -37,25 +34,11 @@ const pauseReasons: Partial<Record<PushPauseReason, string>> = {
   [PushPauseReason.RESTORED]: "This namespace was forked, restored or moved, so check that it should call this URL.",
 };
 
-/** usePushTarget polls a queue's push target. Without a queue, it makes no requests. */
+/** usePushTarget polls a queue's push target, which may have been deleted since the queue was read. Without a queue, it makes no requests. */
 export function usePushTarget(queue: string | undefined): Polled<GetPushTargetResponse | null> {
-  return usePoll(
-    async (signal) => {
-      if (queue === undefined) {
-        return null;
-      }
-      try {
-        return await api.unary(PushService.method.getPushTarget, { namespace: namespace.value, queue }, { signal });
-      } catch (error) {
-        if (error instanceof FlotillaError && error.reason === "PUSH_TARGET_NOT_FOUND") {
-          return null; // deleted since the queue was read
-        }
-        throw error;
-      }
-    },
-    [queue],
-    { everyMs: 2000 },
-  );
+  const load = async (signal: AbortSignal) =>
+    queue === undefined ? null : read(PushService.method.getPushTarget, { queue }, signal).catch(absentOn("PUSH_TARGET_NOT_FOUND"));
+  return usePoll(load, [queue], { everyMs: 2000 });
 }
 
 /** pushVerdict explains why a target is not delivering normally. It is undefined for an active target. */
@@ -85,19 +68,23 @@ export function PushTargetCards({ of: polled }: { of: Polled<GetPushTargetRespon
 }
 
 function Target({ of: target }: { of: PushTarget }) {
-  const tested = useSignal<PushAttempt | undefined>(undefined);
+  const test = useSignal<{ attempt: PushAttempt | undefined; version: bigint } | undefined>(undefined);
+  const tested = test.value?.version === target.version ? test.value.attempt : undefined;
   const [tone, label] = states[target.state] ?? ["busy", "unknown"];
   const { settings } = target;
   const headers = [...Object.keys(settings?.headers ?? {}).sort(), ...target.secretHeaderNames.map((name) => `${name} (secret)`)];
   return (
-    <Card title="Push target" tools={<PushActions of={target} onTested={(attempt) => (tested.value = attempt)} />}>
+    <Card
+      title="Push target"
+      tools={<PushActions of={target} onTested={(attempt) => (test.value = { attempt, version: target.version })} />}
+    >
       <p class="row">
         <Badge tone={tone}>{label}</Badge>
         <Name of={settings?.url ?? ""} max={200} />
       </p>
-      {tested.value && (
-        <Notice tone={tested.value.error ? "bad" : "good"}>
-          The test {tested.value.error ? "failed" : "succeeded"} after {time(tested.value.duration)}: <ResponseText of={tested.value} />
+      {tested && (
+        <Notice tone={tested.error ? "bad" : "good"}>
+          The test {tested.error ? "failed" : "succeeded"} after {time(tested.duration)}: <ResponseText of={tested} />
         </Notice>
       )}
       <Facts

@@ -1,17 +1,16 @@
 import { QueueService } from "#sdk/gen/flotilla/v1/queue_pb.js";
-import { maySee, namespace } from "../../access.js";
+import { maySee } from "../../access.js";
 import { about, count, counted } from "../../format.js";
-import { usePoll } from "../../poll.js";
+import { read, usePoll } from "../../poll.js";
 import { here } from "../../route.js";
-import { api } from "../../session.js";
 import { Loaded, Notice, Page, Stat, Stats } from "../../ui/page.js";
 import { Name, When } from "../../ui/values.js";
 import { QueueActions } from "./actions.js";
 import { Charts } from "./charts.js";
 import { type Recent, recentOf } from "./history.js";
 import { Jobs } from "./jobs.js";
-import { DeadLetters, DelayedMessages, WaitingMessages } from "./messages.js";
-import { usePeek } from "./peek.js";
+import { DeadLetters, DelayedMessages, ownLetters, WaitingMessages } from "./messages.js";
+import { type Peeked, usePeek } from "./peek.js";
 import { PushTargetCards, pushVerdict, usePushTarget } from "./push.js";
 import { pauseAfter, record, type Seen } from "./seen.js";
 import { Settings } from "./settings.js";
@@ -20,7 +19,7 @@ import { isForLetters, judge, lettersOf, State } from "./state.js";
 export function QueueDetails({ name }: { name: string }) {
   const seen = usePoll(
     async (signal) => {
-      const { queue } = await api.unary(QueueService.method.getQueue, { namespace: namespace.value, queue: name }, { signal });
+      const { queue } = await read(QueueService.method.getQueue, { queue: name }, signal);
       return record(queue ? [queue] : [])[0];
     },
     [],
@@ -29,11 +28,12 @@ export function QueueDetails({ name }: { name: string }) {
   const { queue, history = [] } = seen.value ?? {};
   const stamp = queue && [queue.ready, queue.counts?.sent, queue.counts?.delivered].join();
   const first = usePeek(queue && name, "from", stamp);
-  const delayed = usePeek(queue?.delayed ? name : undefined, "delayed", `${stamp},${queue?.delayed}`, queue?.delayed);
+  const delayed = usePeek(queue?.delayed ? name : undefined, "delayed", `${stamp},${queue?.delayed}`, { delayed: true });
   const letters = usePeek(
     queue?.dead && maySee("queue-receive", lettersOf(queue)) ? lettersOf(queue) : undefined,
     "letters",
     [queue?.dead, queue?.counts?.dead].join(),
+    { source: name },
   );
   const forLetters = isForLetters(name) || (first.value?.messages.some(({ deadFrom }) => deadFrom !== "") ?? false);
   const recent = recentOf(history);
@@ -47,14 +47,14 @@ export function QueueDetails({ name }: { name: string }) {
         href: here({ name: undefined, from: undefined, letters: undefined, delayed: undefined, state: undefined, jobs: undefined }),
       }}
       tools={queue && <QueueActions queue={queue} />}
-      state={queue && <State verdict={verdict} recent={recent} dead={queue.dead} />}
+      state={queue && <State queue={queue} verdict={verdict} recent={recent} />}
     >
       <Loaded of={seen}>
         {(one) =>
           one && (
             <>
               <Notice tone={verdict?.tone ?? "busy"}>{verdict?.sentence ?? "Measuring this queue's throughput…"}</Notice>
-              <Figures {...one} recent={recent} />
+              <Figures {...one} recent={recent} letters={letters.value} />
               {one.queue.hasPushTarget && <PushTargetCards of={push} />}
               {one.queue.settings?.jobRetention && <Jobs queue={name} />}
               <Charts history={history} />
@@ -81,7 +81,8 @@ export function QueueDetails({ name }: { name: string }) {
   );
 }
 
-function Figures({ queue, recent: { flow } }: Seen & { recent: Recent }) {
+function Figures({ queue, recent: { flow }, letters }: Seen & { recent: Recent; letters: Peeked | undefined }) {
+  const { total, atLeast } = queue.dead > 0n && letters ? ownLetters(letters) : { total: queue.dead, atLeast: false };
   return (
     <Stats>
       <Stat label="Waiting">{count(queue.ready)}</Stat>
@@ -91,8 +92,13 @@ function Figures({ queue, recent: { flow } }: Seen & { recent: Recent }) {
         <When at={queue.oldestAt} since />
       </Stat>
       <Stat label="In / out per second">{flow ? `${about(flow.sent)} / ${about(flow.left)}` : "…"}</Stat>
-      <Stat label="Dead letters" tone={queue.dead > 0n ? "bad" : undefined}>
-        {count(queue.dead)}
+      <Stat
+        label="Dead letters"
+        tone={total > 0n ? "bad" : undefined}
+        note={total < queue.dead && `of ${count(queue.dead)} in its dead-letter queue`}
+      >
+        {count(total)}
+        {atLeast && "+"}
       </Stat>
     </Stats>
   );

@@ -1,5 +1,5 @@
 import type { Queue } from "#sdk/gen/flotilla/v1/queue_pb.js";
-import { counted } from "../../format.js";
+import { count, counted } from "../../format.js";
 import { Badge } from "../../ui/values.js";
 import type { Recent } from "./history.js";
 import { type Verdict, verdictOf } from "./verdict.js";
@@ -23,7 +23,9 @@ export function judge(queue: Queue, recent: Recent, forLetters: boolean): Verdic
     : verdictOf(queue, recent);
 }
 
-export function State({ verdict, recent, dead }: { verdict: Verdict | undefined; recent: Recent; dead: bigint }) {
+export function State({ queue, verdict, recent }: { queue: Queue; verdict: Verdict | undefined; recent: Recent }) {
+  // The server counts the whole dead-letter queue, which other queues may share if it is named in the settings.
+  const mayShare = lettersOf(queue) !== queue.name + lettersSuffix;
   return (
     <span class="queue-state">
       {recent.trend === "grows" && (
@@ -34,7 +36,9 @@ export function State({ verdict, recent, dead }: { verdict: Verdict | undefined;
         </span>
       )}
       {verdict === undefined ? <span class="quiet small">measuring…</span> : <Badge tone={verdict.tone}>{verdict.label}</Badge>}
-      {dead > 0n && <Badge tone="bad">{counted(dead, "dead letter")}</Badge>}
+      {queue.dead > 0n && (
+        <Badge tone="bad">{mayShare ? `${count(queue.dead)} in its dead-letter queue` : counted(queue.dead, "dead letter")}</Badge>
+      )}
     </span>
   );
 }

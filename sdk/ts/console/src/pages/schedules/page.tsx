@@ -1,9 +1,7 @@
 import "./schedules.css";
 import { ScheduleService } from "#sdk/gen/flotilla/v1/schedule_pb.js";
-import { namespace } from "../../access.js";
-import { pauseFor } from "../../poll.js";
+import { pauseFor, read } from "../../poll.js";
 import { href, param } from "../../route.js";
-import { api } from "../../session.js";
 import { command } from "../../ui/command.js";
 import { Filter, Pager, Table, useListing } from "../../ui/list.js";
 import { Card, Empty, Loaded, Page } from "../../ui/page.js";
@@ -22,11 +20,7 @@ function Schedules() {
   const listed = useListing(
     seenBy,
     async (window, signal) => {
-      const { schedules, more } = await api.unary(
-        ScheduleService.method.listSchedules,
-        { namespace: namespace.value, ...window },
-        { signal },
-      );
+      const { schedules, more } = await read(ScheduleService.method.listSchedules, window, signal);
       return { rows: schedules.flatMap(({ schedule, next: [next], skipping }) => (schedule ? { schedule, next, skipping } : [])), more };
     },
     ({ rows }) =>

@@ -1,12 +1,13 @@
 // Components shared by the schedule list and the detail page.
+import { equals } from "@bufbuild/protobuf";
 import type { Timestamp } from "@bufbuild/protobuf/wkt";
-import { type Schedule, type ScheduleRun, ScheduleService } from "#sdk/gen/flotilla/v1/schedule_pb.js";
-import { may, namespace } from "../../access.js";
+import { type Schedule, type ScheduleRun, ScheduleSchema, ScheduleService } from "#sdk/gen/flotilla/v1/schedule_pb.js";
+import { may } from "../../access.js";
 import { count, moment, msOf, span } from "../../format.js";
 import { href } from "../../route.js";
 import { api } from "../../session.js";
 import { spell } from "../../text.js";
-import { ask } from "../../ui/act.js";
+import { ask, requireUnchanged } from "../../ui/act.js";
 import { changeCommand } from "../../ui/command.js";
 import { Badge, Name, None } from "../../ui/values.js";
 
@@ -68,14 +69,9 @@ export function PauseButton({ of: schedule }: { of: Schedule }) {
     return <None />;
   }
   const verb = resume ? "Resume" : "Pause";
-  const request = { namespace: namespace.value, name, resume };
   const asked = () =>
     ask({
-      title: (
-        <>
-          {verb} <Name of={name} />?
-        </>
-      ),
+      title: [verb, " ", <Name key="name" of={name} />, "?"],
       verb,
       body: (
         <p>
@@ -84,13 +80,14 @@ export function PauseButton({ of: schedule }: { of: Schedule }) {
         </p>
       ),
       command: changeCommand(`schedule ${verb.toLowerCase()}`, [name]),
-      run: async (requestId) => {
-        await api.unary(ScheduleService.method.pauseSchedule, { ...request, requestId });
-        return (
-          <>
-            <Name of={name} /> {resume ? "has resumed" : "is paused"}.
-          </>
-        );
+      run: async (scope) => {
+        // A credential that cannot see the queue cannot read the schedule either.
+        if (queue !== "") {
+          const now = (await api.unary(ScheduleService.method.getSchedule, { namespace: scope.namespace, name })).schedule;
+          requireUnchanged(now !== undefined && equals(ScheduleSchema, { ...now, paused: resume, offsets: schedule.offsets }, schedule));
+        }
+        await api.unary(ScheduleService.method.pauseSchedule, { ...scope, name, resume });
+        return [<Name key="name" of={name} />, resume ? " has resumed." : " is paused."];
       },
     });
   return (

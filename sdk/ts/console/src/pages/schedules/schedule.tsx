@@ -1,9 +1,9 @@
+import { type Queue, QueueService } from "#sdk/gen/flotilla/v1/queue_pb.js";
 import { Overlap, type ScheduleRun, ScheduleService } from "#sdk/gen/flotilla/v1/schedule_pb.js";
-import { may, namespace } from "../../access.js";
+import { may, maySee } from "../../access.js";
 import { clock, count, moment, msOf, span } from "../../format.js";
-import { pauseFor, usePoll } from "../../poll.js";
+import { pauseFor, read, usePoll } from "../../poll.js";
 import { here, href, param } from "../../route.js";
-import { api } from "../../session.js";
 import { Table } from "../../ui/list.js";
 import { Card, Empty, Facts, Loaded, Notice, Page } from "../../ui/page.js";
 import { Value } from "../../ui/value.js";
@@ -25,10 +25,11 @@ const overlaps = {
 export function SchedulePage({ name }: { name: string }) {
   const polled = usePoll(
     async (signal) => {
-      const named = { namespace: namespace.value, name };
-      const { schedule, next, skipping } = await api.unary(ScheduleService.method.getSchedule, { ...named, next: runsMax }, { signal });
-      const { runs } = schedule ? await api.unary(ScheduleService.method.listRuns, named, { signal }) : { runs: [] };
-      return { schedule, next, skipping, runs };
+      const { schedule, next, skipping } = await read(ScheduleService.method.getSchedule, { name, next: runsMax }, signal);
+      const { runs } = schedule ? await read(ScheduleService.method.listRuns, { name }, signal) : { runs: [] };
+      const readsQueue = schedule && runs.some(({ going }) => going) && maySee("queue-receive", schedule.queue);
+      const found = readsQueue && (await read(QueueService.method.getQueue, { queue: schedule.queue }, signal));
+      return { schedule, next, skipping, runs, unfinished: unfinishedIn(found ? found.queue : undefined) };
     },
     [],
     { everyMs: ({ schedule }) => pauseFor(schedule?.body.length ?? 0, 2000) },
@@ -42,7 +43,7 @@ export function SchedulePage({ name }: { name: string }) {
       tools={schedule && may("queue-send", name) && <PauseButton of={schedule} />}
     >
       <Loaded of={polled}>
-        {({ runs }) => {
+        {({ runs, unfinished }) => {
           if (schedule === undefined) {
             return (
               <Card>
@@ -76,7 +77,7 @@ export function SchedulePage({ name }: { name: string }) {
               <div class="schedule">
                 <div class="page">
                   <Calendar runs={runs} coming={coming} cut={runs.length === runsMax || coming.length === runsMax ? runsMax : undefined} />
-                  <Ledger runs={runs} />
+                  <Ledger runs={runs} unfinished={unfinished} />
                 </div>
                 <div class="page">
                   <NextRuns coming={coming} paused={schedule.paused} />
@@ -91,6 +92,11 @@ export function SchedulePage({ name }: { name: string }) {
       </Loaded>
     </Page>
   );
+}
+
+/** unfinishedIn describes an unfinished run. A schedule does not know whether a consumer has its message, but the queue's counts often do. */
+function unfinishedIn(queue: Queue | undefined): string {
+  return queue?.inFlight === 0n ? "queued" : queue?.ready === 0n && queue.delayed === 0n ? "running" : "queued or running";
 }
 
 function NextRuns({ coming, paused }: { coming: readonly number[]; paused: boolean }) {
@@ -113,7 +119,7 @@ function NextRuns({ coming, paused }: { coming: readonly number[]; paused: boole
   );
 }
 
-function Ledger({ runs }: { runs: readonly ScheduleRun[] }) {
+function Ledger({ runs, unfinished }: { runs: readonly ScheduleRun[]; unfinished: string }) {
   const day = param("day");
   const shown = day === "" ? runs : runs.filter((run) => isOn(run, day));
   return (
@@ -128,7 +134,7 @@ function Ledger({ runs }: { runs: readonly ScheduleRun[] }) {
             keyOf={({ number }) => String(number)}
             columns={[
               { title: "Due", cell: dueOf },
-              { title: "Result", cell: (run) => <Outcome of={run} /> },
+              { title: "Result", cell: (run) => <Outcome of={run} unfinished={unfinished} /> },
               { title: "Message", number: true, minor: true, cell: ({ messageId }) => (messageId > 0n ? String(messageId) : "") },
             ]}
           />
@@ -150,7 +156,7 @@ const reasons: Readonly<Record<string, string>> = {
   "queue full": "the queue was full",
 };
 
-function Outcome({ of: run }: { of: ScheduleRun }) {
+function Outcome({ of: run, unfinished }: { of: ScheduleRun; unfinished: string }) {
   if (run.skipped !== "") {
     return (
       <span class="row">
@@ -166,7 +172,7 @@ function Outcome({ of: run }: { of: ScheduleRun }) {
   return (
     <span class="row">
       <Badge tone={run.waits || run.going ? "busy" : "good"}>
-        {run.waits ? "waiting for the previous run" : run.going ? "running" : "sent"}
+        {run.waits ? "waiting for the previous run" : run.going ? unfinished : "sent"}
       </Badge>
       {run.manual ? "manual run" : lateMs >= 2000 && `${span(lateMs)} late`}
     </span>

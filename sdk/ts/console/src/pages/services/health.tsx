@@ -24,10 +24,7 @@ export function StateBadge({ of }: { of: Instance }) {
 
 /** Overall shows a service's health. Clients use all instances that are not critical. */
 export function Overall({ instances, critical }: { instances: number; critical: number }) {
-  if (instances === 0) {
-    return <Badge>no instances</Badge>;
-  }
-  if (critical === 0) {
+  if (critical === 0 && instances > 0) {
     return <Badge tone="good">healthy</Badge>;
   }
   return critical === instances ? <Badge tone="bad">down</Badge> : <Badge tone="warn">{count(critical)} failing</Badge>;

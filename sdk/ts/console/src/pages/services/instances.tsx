@@ -129,7 +129,7 @@ function Details({ last, all, onClose }: { last: Instance; all: readonly Instanc
   const instance = present ?? last;
   const text = (of: string) => of && <Name of={of} max={4096} />;
   return (
-    <Dialog title={text(instance.id)} onClose={onClose}>
+    <Dialog title={text(instance.id)} onClose={onClose} closeButton>
       {present === undefined && <Notice tone="warn">This instance is no longer registered.</Notice>}
       <Facts
         of={{
@@ -146,11 +146,6 @@ function Details({ last, all, onClose }: { last: Instance; all: readonly Instanc
         <Facts of={{ Reason: instance.healthNote && <bdi class="service-note">{instance.healthNote}</bdi> }} />
         <Facts of={{ Metadata: <Metadata of={instance} most={Number.POSITIVE_INFINITY} letters={4096} /> }} />
       </section>
-      <div class="row end dialog-foot">
-        <button type="button" onClick={onClose}>
-          Close
-        </button>
-      </div>
     </Dialog>
   );
 }

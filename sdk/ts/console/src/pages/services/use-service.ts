@@ -1,7 +1,5 @@
 import { type Instance, RegistryService } from "#sdk/gen/flotilla/v1/registry_pb.js";
-import { namespace } from "../../access.js";
-import { type Polled, usePoll } from "../../poll.js";
-import { api } from "../../session.js";
+import { type Polled, read, usePoll } from "../../poll.js";
 import { stateOf, states, type Tally } from "./health.js";
 
 export interface Group {
@@ -28,8 +26,8 @@ const instanceMs = 1;
 export function useService(service: string): Polled<Service> {
   return usePoll<Service>(
     async (signal, last) => {
-      const request = { namespace: namespace.value, service, ...(last && { knownVersion: last.version }) };
-      const { version, instances } = await api.unary(RegistryService.method.resolveService, request, { signal });
+      const request = { service, ...(last && { knownVersion: last.version }) };
+      const { version, instances } = await read(RegistryService.method.resolveService, request, signal);
       if (version === last?.version) {
         return last;
       }

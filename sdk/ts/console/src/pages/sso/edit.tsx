@@ -3,13 +3,14 @@ import { useSignal } from "@preact/signals";
 import { useEffect, useRef } from "preact/hooks";
 import { type SSOProvider, SSOProviderSchema, SSOService } from "#sdk/gen/flotilla/v1/sso_pb.js";
 import { api, audience } from "../../session.js";
+import type { Act, Effect } from "../../ui/act.js";
 import { Conflict } from "../../ui/conflict.js";
 import type { Bound } from "../../ui/form.js";
 
 /** The CLI command group that manages these settings. */
 export const noun = audience === "tenants" ? "sso" : "operator sso";
 
-export const ifUnknown = "Close this dialog, and check the page before you try again.";
+export const readProvider = () => api.unary(SSOService.method.getSSOProvider, {});
 
 /** The settings as they were read from the server. */
 interface Stored {
@@ -79,19 +80,25 @@ export function useEdit(seen: Stored, describe: (provider: SSOProvider) => strin
         </Conflict>
       </div>
     ),
-    async save(change: (provider: SSOProvider) => SSOProvider, clientSecret = ""): Promise<void> {
-      const { provider, version } = await api.unary(SSOService.method.getSSOProvider, {});
-      // The server never returns the secret, so any concurrent change may have replaced it.
-      const overSecret = clientSecret !== "" && provider !== undefined && version !== base.value.version;
-      if (overSecret || textOf(provider) !== textOf(base.value.provider)) {
-        conflicting.value = { provider, version, overSecret };
-        throw new Error("Nothing was saved yet.");
-      }
-      await api.unary(SSOService.method.setSSOProvider, {
-        provider: change(provider ?? create(SSOProviderSchema)),
-        clientSecret,
-        ifVersion: version,
-      });
+    /** Returns the dialog's action. A new client secret cannot be read back, so it cannot show that a lost request was applied. */
+    saving(change: (provider: SSOProvider) => SSOProvider, said: string, clientSecret = ""): Pick<Act, "applied"> & Effect {
+      const wanted = () => textOf(change(base.value.provider ?? create(SSOProviderSchema)));
+      const run = async () => {
+        const { provider, version } = await readProvider();
+        // The server never returns the secret, so any concurrent change may have replaced it.
+        const overSecret = clientSecret !== "" && provider !== undefined && version !== base.value.version;
+        if (overSecret || textOf(provider) !== textOf(base.value.provider)) {
+          conflicting.value = { provider, version, overSecret };
+          throw new Error("Nothing was saved yet.");
+        }
+        const request = { provider: change(provider ?? create(SSOProviderSchema)), clientSecret, ifVersion: version };
+        return api.unary(SSOService.method.setSSOProvider, request);
+      };
+      return {
+        said,
+        run,
+        applied: async () => wanted() !== textOf(base.value.provider) && wanted() === textOf((await readProvider()).provider),
+      };
     },
   };
 }

@@ -1,14 +1,14 @@
 import { FlotillaError } from "#sdk/errors.js";
 import { SSOService } from "#sdk/gen/flotilla/v1/sso_pb.js";
-import { usePoll } from "../../poll.js";
-import { api, audience } from "../../session.js";
+import { useRead } from "../../poll.js";
+import { audience } from "../../session.js";
 import { Empty, Loaded, Page } from "../../ui/page.js";
 import { Provider } from "./provider.js";
 import { Roles } from "./roles.js";
 import { Sessions } from "./sessions.js";
 
 export function SSOPage() {
-  const polled = usePoll((signal) => api.unary(SSOService.method.getSSOProvider, {}, { signal }), [], { everyMs: 5000 });
+  const polled = useRead(SSOService.method.getSSOProvider, {}, { everyMs: 5000 });
   const notOwner = audience === "operators" && polled.error instanceof FlotillaError && polled.error.reason === "PERMISSION_DENIED";
   return (
     <Page

@@ -9,7 +9,7 @@ import { accountCommand, Command } from "../../ui/command.js";
 import { bound, CheckField, Fields, TextField } from "../../ui/form.js";
 import { Card, Facts, Notice } from "../../ui/page.js";
 import { Name } from "../../ui/values.js";
-import { ifUnknown, mergeField, noun, useEdit } from "./edit.js";
+import { mergeField, noun, readProvider, useEdit } from "./edit.js";
 
 const hourMs = 3_600_000;
 const lifetimeOf = (provider: SSOProvider | undefined) => (provider?.sessionLifetime ? msOf(provider.sessionLifetime) : 12 * hourMs);
@@ -41,11 +41,9 @@ export function Provider({ settings }: { settings: GetSSOProviderResponse }) {
       verb: "Turn off",
       confirm: new URL(provider.issuer).hostname,
       command: accountCommand(`${noun} delete`),
-      ifUnknown,
-      run: async () => {
-        await api.unary(SSOService.method.deleteSSOProvider, { ifVersion: version });
-        return "Turned off single sign-on.";
-      },
+      applied: async () => (await readProvider()).provider === undefined,
+      said: "Turned off single sign-on.",
+      run: () => api.unary(SSOService.method.deleteSSOProvider, { ifVersion: version }),
     });
   return (
     <Card
@@ -114,7 +112,7 @@ function ProviderForm({ settings }: { settings: GetSSOProviderResponse }) {
     mergeField(nameClaim, nameClaimOf),
     mergeField(hours, hoursOf),
   ];
-  const { base: provider, ifVersion, conflict, unresolved, save } = useEdit(settings, describe, fields);
+  const { base: provider, ifVersion, conflict, unresolved, saving } = useEdit(settings, describe, fields);
   const draft = {
     issuer: issuer.value.trim(),
     clientId: clientId.value.trim(),
@@ -123,13 +121,13 @@ function ProviderForm({ settings }: { settings: GetSSOProviderResponse }) {
   };
   const compatibility = create(SSOCompatibilitySchema, { omitScopes: wordsIn(omitted.value), skipUserinfo: skips.value });
   const lifetime = Number(hours.value);
+  const sessionLifetime = durationFromMs(Number.isFinite(lifetime * hourMs) ? Math.round(lifetime * hourMs) : 0);
   const replaces = provider !== undefined && (draft.issuer !== provider.issuer || draft.clientId !== provider.clientId);
   const needsSecret = provider === undefined || replaces || needsClientSecret;
   return (
     <ActDialog
       title={provider ? "Edit provider" : "Set up provider"}
       verb="Save"
-      ifUnknown={ifUnknown}
       {...(replaces && { confirm: new URL(provider.issuer).hostname })}
       problem={lifetime >= 0.25 && lifetime <= 720 ? unresolved : "The session lifetime must be 0.25 to 720 hours."}
       body={
@@ -170,11 +168,7 @@ function ProviderForm({ settings }: { settings: GetSSOProviderResponse }) {
         "session-lifetime": `${lifetime}h`,
         ...ifVersion,
       })}
-      run={async () => {
-        const sessionLifetime = durationFromMs(Math.round(lifetime * hourMs));
-        await save((latest) => ({ ...latest, ...draft, compatibility, sessionLifetime }), secret.value);
-        return "Saved the provider.";
-      }}
+      {...saving((latest) => ({ ...latest, ...draft, compatibility, sessionLifetime }), "Saved the provider.", secret.value)}
     />
   );
 }

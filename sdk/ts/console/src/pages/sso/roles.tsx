@@ -11,7 +11,7 @@ import { type Column, Table } from "../../ui/list.js";
 import { Card, Empty } from "../../ui/page.js";
 import { allowFlags, defaultPermissions, PermissionPicker, Permissions, permissionsProblem } from "../../ui/permissions.js";
 import { Name } from "../../ui/values.js";
-import { ifUnknown, mergeField, noun, useEdit } from "./edit.js";
+import { mergeField, noun, readProvider, useEdit } from "./edit.js";
 
 const claimLines = (role: SSORole | undefined) =>
   Object.entries(role?.claims ?? {})
@@ -26,12 +26,13 @@ export function Roles({ provider, version }: { provider: SSOProvider; version: b
       verb: "Delete",
       confirm: name,
       command: accountCommand(`${noun} role delete`, [name], { "if-version": String(version) }),
-      ifUnknown,
-      run: async () => {
-        const roles = provider.roles.filter((role) => role.name !== name);
-        await api.unary(SSOService.method.setSSOProvider, { provider: { ...provider, roles }, ifVersion: version });
-        return `Deleted role ${name}.`;
-      },
+      applied: async () => !(await readProvider()).provider?.roles.some((role) => role.name === name),
+      said: `Deleted role ${name}.`,
+      run: () =>
+        api.unary(SSOService.method.setSSOProvider, {
+          provider: { ...provider, roles: provider.roles.filter((role) => role.name !== name) },
+          ifVersion: version,
+        }),
     });
   const columns: Column<SSORole>[] = [
     {
@@ -105,7 +106,7 @@ function RoleForm({ provider, version, role }: { provider: SSOProvider; version:
   const operatorRole = useSignal(operatorRoleOf(role));
   const name = typedName.value.trim();
   const named = (other: SSORole) => other.name === name;
-  const { ifVersion, conflict, unresolved, save } = useEdit({ provider, version }, ({ roles }) => describe(roles.find(named)), [
+  const { ifVersion, conflict, unresolved, saving } = useEdit({ provider, version }, ({ roles }) => describe(roles.find(named)), [
     mergeField(typedClaims, (stored) => claimsOf(stored?.roles.find(named))),
     mergeField(permissions, (stored) => permissionsOf(stored?.roles.find(named))),
     mergeField(operatorRole, (stored) => operatorRoleOf(stored?.roles.find(named))),
@@ -127,7 +128,6 @@ function RoleForm({ provider, version, role }: { provider: SSOProvider; version:
     <ActDialog
       title={role ? `Edit role ${name}` : "Add role"}
       verb="Save"
-      ifUnknown={ifUnknown}
       problem={problem || unresolved}
       body={
         <>
@@ -156,15 +156,11 @@ function RoleForm({ provider, version, role }: { provider: SSOProvider; version:
         role: !tenants && operatorRole.value,
         ...ifVersion,
       })}
-      run={async () => {
+      {...saving(({ roles, ...latest }) => {
         const access = tenants ? { permissions: permissions.value.map(permissionMessage) } : { operatorRole: operatorRole.value };
         const saved = create(SSORoleSchema, { name, claims, ...access });
-        await save(({ roles, ...latest }) => ({
-          ...latest,
-          roles: roles.some(named) ? roles.map((other) => (named(other) ? saved : other)) : [...roles, saved],
-        }));
-        return `Saved role ${name}.`;
-      }}
+        return { ...latest, roles: roles.some(named) ? roles.map((other) => (named(other) ? saved : other)) : [...roles, saved] };
+      }, `Saved role ${name}.`)}
     />
   );
 }

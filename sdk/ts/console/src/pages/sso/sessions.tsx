@@ -1,7 +1,6 @@
 import { useSignal } from "@preact/signals";
 import { SSOService, type SSOSession } from "#sdk/gen/flotilla/v1/sso_pb.js";
-import { counted } from "../../format.js";
-import { usePoll } from "../../poll.js";
+import { useRead } from "../../poll.js";
 import { href, param } from "../../route.js";
 import { api, audience, identity } from "../../session.js";
 import { ActDialog, openDialog } from "../../ui/act.js";
@@ -10,7 +9,7 @@ import { CheckField } from "../../ui/form.js";
 import { type Column, Pager, pageSize, Table } from "../../ui/list.js";
 import { Card, Empty, Loaded } from "../../ui/page.js";
 import { Badge, Name, None, When } from "../../ui/values.js";
-import { ifUnknown, noun } from "./edit.js";
+import { noun } from "./edit.js";
 
 const clients: Readonly<Record<string, string>> = { console: "Console", cli: "CLI", device: "Device code" };
 
@@ -52,7 +51,7 @@ const columns: readonly Column<SSOSession>[] = [
 ];
 
 export function Sessions() {
-  const listed = usePoll((signal) => api.unary(SSOService.method.listSSOSessions, {}, { signal }), [], { everyMs: 10_000 });
+  const listed = useRead(SSOService.method.listSSOSessions, {}, { everyMs: 10_000 });
   const url = new URL("..", location.href).href.replace(/\/$/, "");
   const login =
     audience === "tenants"
@@ -88,7 +87,10 @@ function Revoke({ session: { id, person } }: { session: SSOSession }) {
       title="Revoke session?"
       verb="Revoke"
       confirm={person}
-      ifUnknown={ifUnknown}
+      applied={async () => {
+        const { sessions } = await api.unary(SSOService.method.listSSOSessions, {});
+        return !sessions.some((other) => (all.value ? other.person === person : other.id === id));
+      }}
       body={
         <>
           <p>
@@ -106,12 +108,12 @@ function Revoke({ session: { id, person } }: { session: SSOSession }) {
         </>
       }
       command={accountCommand(`${noun} session revoke`, all.value ? [] : [id], { person: all.value && person })}
-      run={async () => {
-        const { revoked } = await api.unary(SSOService.method.revokeSSOSessions, {
+      said={all.value ? "Revoked all sessions of this person." : "Revoked 1 session."}
+      run={() =>
+        api.unary(SSOService.method.revokeSSOSessions, {
           target: all.value ? { case: "person", value: person } : { case: "id", value: id },
-        });
-        return `Revoked ${counted(revoked, "session")}.`;
-      }}
+        })
+      }
     />
   );
 }

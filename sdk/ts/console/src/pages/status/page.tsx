@@ -7,8 +7,8 @@ import {
   type StatusProblem,
   StatusService,
 } from "#sdk/gen/flotilla/admin/v1/status_pb.js";
-import { usePoll } from "../../poll.js";
-import { api, identity } from "../../session.js";
+import { read, usePoll } from "../../poll.js";
+import { identity } from "../../session.js";
 import { spell } from "../../text.js";
 import { Card, Facts, Notice, Page, Waiting } from "../../ui/page.js";
 import { Badge, type Tone } from "../../ui/values.js";
@@ -18,9 +18,10 @@ const timeoutMs = 5000;
 const tones: Readonly<Record<string, Tone>> = { healthy: "good", critical: "bad" };
 
 export function StatusPage(): JSX.Element {
-  const { value, error } = usePoll(load, [], { everyMs: 3000, lateMs: 2 * timeoutMs });
-  if (value === undefined || error !== undefined) {
-    return <Page title="Status">{error === undefined ? <Waiting /> : <Notice tone="bad">{error.message}</Notice>}</Page>;
+  const { value } = usePoll(load, [], { everyMs: 3000, lateMs: 2 * timeoutMs, anonymous: true });
+  if (!value?.verdict) {
+    const unknown = "The status is unknown, because the node that serves this page is not responding. Try another node's console.";
+    return <Page title="Status">{value === undefined ? <Waiting /> : <Notice tone="bad">{unknown}</Notice>}</Page>;
   }
   return (
     <Page title="Status" state={<Severity of={value.verdict} />} lead={`As seen from ${spell(value.reportedBy)}.`}>
@@ -61,17 +62,13 @@ function withCode(text: string): ComponentChildren {
 }
 
 /** load prefers the authenticated response, which names namespaces. Without a quorum, the node may be unable to verify the credential. */
-async function load(end: AbortSignal): Promise<GetStatusResponse> {
+async function load(end: AbortSignal): Promise<GetStatusResponse | null> {
   const signal = AbortSignal.any([end, AbortSignal.timeout(timeoutMs)]);
   const [named, anonymous] = await Promise.all([
-    identity.peek() && api.unary(StatusService.method.getStatus, {}, { signal }).catch(() => undefined),
+    identity.peek() && read(StatusService.method.getStatus, {}, signal).catch(() => undefined),
     fetch(new URL("../status/cluster", location.href), { signal })
       .then(async (response) => fromJson(GetStatusResponseSchema, await response.json(), { ignoreUnknownFields: true }))
       .catch(() => undefined),
   ]);
-  const status = named ?? anonymous;
-  if (!status?.verdict) {
-    throw new Error("The status is unknown, because the node that serves this page is not responding. Try another node's console.");
-  }
-  return status;
+  return named ?? anonymous ?? null;
 }

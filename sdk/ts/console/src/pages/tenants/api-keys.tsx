@@ -1,15 +1,14 @@
 import { AdminService, type Tenant } from "#sdk/gen/flotilla/admin/v1/admin_pb.js";
 import type { APIKey } from "#sdk/gen/flotilla/v1/tenant_pb.js";
-import { permissionOf } from "#sdk/permission.js";
 import { msOf } from "../../format.js";
-import { usePoll } from "../../poll.js";
+import { read, usePoll } from "../../poll.js";
 import { param } from "../../route.js";
-import { api } from "../../session.js";
 import { command } from "../../ui/command.js";
 import { type Column, Pager, Table } from "../../ui/list.js";
 import { Card, Empty, Loaded } from "../../ui/page.js";
-import { Permissions } from "../../ui/permissions.js";
 import { Badge, Name, When } from "../../ui/values.js";
+import { LastUse } from "../api-keys/last-use.js";
+import { Access } from "../api-keys/limits.js";
 
 const perPage = 20;
 
@@ -25,8 +24,8 @@ const columns: readonly Column<APIKey>[] = [
       </>
     ),
   },
-  { title: "Permissions", cell: ({ permissions }) => <Permissions of={permissions.map(permissionOf)} /> },
-  { title: "Last used", number: true, minor: true, cell: ({ lastUseTime }) => (lastUseTime ? <When at={lastUseTime} /> : "never") },
+  { title: "Access", cell: (key) => <Access of={key} /> },
+  { title: "Last used", number: true, minor: true, cell: (key) => <LastUse of={key} /> },
   {
     title: "Expires",
     number: true,
@@ -36,8 +35,8 @@ const columns: readonly Column<APIKey>[] = [
 ];
 
 export function ApiKeys({ tenant: { name: tenant, apiKeys: total } }: { tenant: Tenant }) {
-  const listed = usePoll((signal) => api.unary(AdminService.method.listAPIKeys, { tenant }, { signal }), [total], {
-    everyMs: 30_000,
+  const listed = usePoll((signal) => read(AdminService.method.listAPIKeys, { tenant }, signal), [total], {
+    everyMs: 10_000,
     keep: true,
   });
   return (

@@ -1,8 +1,7 @@
 import { AdminService, type Tenant } from "#sdk/gen/flotilla/admin/v1/admin_pb.js";
 import { about } from "../../format.js";
-import { usePoll } from "../../poll.js";
+import { read, usePoll } from "../../poll.js";
 import { href, param } from "../../route.js";
-import { api } from "../../session.js";
 import { command } from "../../ui/command.js";
 import { Pager, Table } from "../../ui/list.js";
 import { Card, Empty, Loaded } from "../../ui/page.js";
@@ -18,9 +17,9 @@ export function Namespaces({ tenant: { name: tenant, namespaces: total } }: { te
   const after = param("after");
   const listed = usePoll(
     async (signal) => {
-      const page = await api.unary(AdminService.method.listNamespaces, { tenant, pageSize, pageToken: after }, { signal });
+      const page = await read(AdminService.method.listNamespaces, { tenant, pageSize, pageToken: after }, signal);
       const namespaces = page.namespaces.map(({ name }) => name);
-      const told = namespaces.length > 0 && (await api.unary(AdminService.method.getPlacement, { tenant, namespaces }, { signal }));
+      const told = namespaces.length > 0 && (await read(AdminService.method.getPlacement, { tenant, namespaces }, signal));
       const cluster = told ? clusterOf(told) : undefined;
       const rows = page.namespaces.map(({ name, createTime }) => ({
         name,

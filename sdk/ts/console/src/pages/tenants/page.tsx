@@ -1,8 +1,7 @@
 import { AdminService, type Tenant } from "#sdk/gen/flotilla/admin/v1/admin_pb.js";
 import { count } from "../../format.js";
-import { usePoll } from "../../poll.js";
+import { useRead } from "../../poll.js";
 import { go, href, param } from "../../route.js";
-import { api } from "../../session.js";
 import { command } from "../../ui/command.js";
 import { Icon } from "../../ui/icon.js";
 import { type Column, Pager, pageSize, Table } from "../../ui/list.js";
@@ -35,10 +34,7 @@ const columns: readonly Column<Tenant>[] = [
 
 function TenantList() {
   const after = param("after");
-  const listed = usePoll((signal) => api.unary(AdminService.method.listTenants, { pageSize, pageToken: after }, { signal }), [after], {
-    everyMs: 2000,
-    keep: true,
-  });
+  const listed = useRead(AdminService.method.listTenants, { pageSize, pageToken: after }, { everyMs: 2000, keep: true });
   return (
     <Page title="Tenants" lead="All tenants in this cluster." tools={<GoToTenant />}>
       <Loaded of={listed}>

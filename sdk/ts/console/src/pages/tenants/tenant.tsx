@@ -1,8 +1,7 @@
 import { AdminService, type Tenant, TenantState } from "#sdk/gen/flotilla/admin/v1/admin_pb.js";
 import { counted, moment, msOf } from "../../format.js";
-import { usePoll } from "../../poll.js";
+import { read, usePoll } from "../../poll.js";
 import { href } from "../../route.js";
-import { api } from "../../session.js";
 import { Command, command } from "../../ui/command.js";
 import { Loaded, Notice, Page } from "../../ui/page.js";
 import { Name, When } from "../../ui/values.js";
@@ -15,12 +14,10 @@ import { Namespaces } from "./namespaces.js";
 import { StateBadge } from "./state.js";
 
 export function TenantPage({ name }: { name: string }) {
-  const polled = usePoll(async (signal) => (await api.unary(AdminService.method.getTenant, { tenant: name }, { signal })).tenant, [], {
+  const polled = usePoll(async (signal) => (await read(AdminService.method.getTenant, { tenant: name }, signal)).tenant, [], {
     everyMs: 2000,
   });
-  // For a deleted tenant, every card would show the same error.
-  const shown = polled.error ? { error: polled.error } : polled;
-  const tenant = polled.error ? undefined : polled.value;
+  const tenant = polled.value;
   return (
     <Page
       title={name}
@@ -36,7 +33,7 @@ export function TenantPage({ name }: { name: string }) {
       }
       tools={tenant && <PeriodChoice />}
     >
-      <Loaded of={shown}>{(value) => value && <Details key={String(value.number)} tenant={value} />}</Loaded>
+      <Loaded of={polled}>{(value) => value && <Details key={String(value.number)} tenant={value} />}</Loaded>
     </Page>
   );
 }
@@ -44,7 +41,7 @@ export function TenantPage({ name }: { name: string }) {
 function Details({ tenant }: { tenant: Tenant }) {
   const { name, state, purgeTime } = tenant;
   const used = useUsage(
-    async (usage, signal) => (await api.unary(AdminService.method.getUsage, { tenant: name, usage }, { signal })).usage,
+    async (usage, signal) => (await read(AdminService.method.getUsage, { tenant: name, usage }, signal)).usage,
     Number(tenant.namespaces),
   );
   return (

@@ -1,9 +1,9 @@
 import { TopAdminService } from "#sdk/gen/flotilla/admin/v1/top_pb.js";
 import { type GetTopResponse, TopOrder, type TopRow, TopService } from "#sdk/gen/flotilla/v1/top_pb.js";
 import { size } from "../../format.js";
-import { usePoll } from "../../poll.js";
+import { read, usePoll } from "../../poll.js";
 import { go, here, param } from "../../route.js";
-import { api, audience } from "../../session.js";
+import { audience } from "../../session.js";
 import { accountCommand, Command } from "../../ui/command.js";
 import { Card, Empty, Loaded, Notice, Page, Stat, Stats } from "../../ui/page.js";
 import { Choice } from "../../ui/values.js";
@@ -31,8 +31,8 @@ export function TopPage() {
   const polled = usePoll<Report>(
     async (signal) =>
       own
-        ? { traffic: await api.unary(TopService.method.getTop, { order }, { signal }) }
-        : api.unary(TopAdminService.method.getTop, { tenant, order }, { signal }),
+        ? { traffic: await read(TopService.method.getTop, { order }, signal) }
+        : read(TopAdminService.method.getTop, { tenant, order }, signal),
     [tenant, order],
     { everyMs: 2000 },
   );

@@ -1,8 +1,8 @@
 import { type Trigger, TriggerPauseReason, TriggerService, TriggerState } from "#sdk/gen/flotilla/v1/trigger_pb.js";
-import { namespace, prefixesOf } from "../../access.js";
+import { prefixesOf } from "../../access.js";
 import { count, counted, msOf, span } from "../../format.js";
+import { read } from "../../poll.js";
 import { href, param } from "../../route.js";
-import { api } from "../../session.js";
 import { openDialog } from "../../ui/act.js";
 import { command } from "../../ui/command.js";
 import { Filter, Table, useListing } from "../../ui/list.js";
@@ -13,9 +13,7 @@ import { kindName, TriggerActions, TriggerForm } from "./actions.js";
 const seenBy = ["inspect", "queue-send"] as const;
 
 export function TriggersPage() {
-  const listed = useListing(seenBy, ({ prefix }, signal) =>
-    api.unary(TriggerService.method.listTriggers, { namespace: namespace.value, prefix }, { signal }),
-  );
+  const listed = useListing(seenBy, ({ prefix }, signal) => read(TriggerService.method.listTriggers, { prefix }, signal));
   return (
     <Page
       title="Triggers"

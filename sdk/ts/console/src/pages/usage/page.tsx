@@ -1,6 +1,6 @@
 import { TenantService } from "#sdk/gen/flotilla/v1/tenant_pb.js";
-import { usePoll } from "../../poll.js";
-import { api, identity } from "../../session.js";
+import { read, useRead } from "../../poll.js";
+import { identity } from "../../session.js";
 import { Loaded, Page } from "../../ui/page.js";
 import { PeriodChoice, UsageCharts } from "./charts.js";
 import { LimitsCard } from "./limits.js";
@@ -8,9 +8,9 @@ import { shownPeriod, useUsage } from "./periods.js";
 import { Quotas, useQuotas } from "./quotas.js";
 
 export function UsagePage() {
-  const used = useUsage((request, signal) => api.unary(TenantService.method.getUsage, request, { signal }));
+  const used = useUsage((request, signal) => read(TenantService.method.getUsage, request, signal));
   // This call is cheap and exempt from the administrative rate limit, so it is used to detect outages.
-  const limits = usePoll((signal) => api.unary(TenantService.method.getLimits, {}, { signal }), [], { everyMs: 2000 });
+  const limits = useRead(TenantService.method.getLimits, {}, { everyMs: 2000 });
   const quotas = useQuotas();
   return (
     <Page title="Usage" lead={`Usage by ${identity.value?.name} across all of its namespaces.`}>

@@ -1,9 +1,9 @@
 import { type GetQuotaUsageResponse, QuotaService, type QuotaUsage } from "#sdk/gen/flotilla/v1/quota_pb.js";
 import { LimitsSchema } from "#sdk/gen/flotilla/v1/tenant_pb.js";
 import { count, span } from "../../format.js";
-import { type Polled, usePoll } from "../../poll.js";
+import { type Polled, useRead } from "../../poll.js";
 import { href } from "../../route.js";
-import { api, identity } from "../../session.js";
+import { identity } from "../../session.js";
 import { accountCommand, Command } from "../../ui/command.js";
 import { Card, Notice } from "../../ui/page.js";
 import { Badge, Bar, Name } from "../../ui/values.js";
@@ -20,9 +20,9 @@ const otherTitles: Readonly<Record<string, string>> = {
 
 /** useQuotas polls less often for more namespaces, because the server reads each of them. */
 export function useQuotas(): Polled<GetQuotaUsageResponse> {
-  return usePoll((signal) => api.unary(QuotaService.method.getQuotaUsage, {}, { signal }), [], {
-    everyMs: ({ quotas }) => 3000 + 100 * Math.min(1000, quotas.find(({ limit }) => limit === "namespaces_max")?.used ?? 0),
-  });
+  const everyMs = ({ quotas }: GetQuotaUsageResponse) =>
+    3000 + 100 * Math.min(1000, quotas.find(({ limit }) => limit === "namespaces_max")?.used ?? 0);
+  return useRead(QuotaService.method.getQuotaUsage, {}, { everyMs });
 }
 
 function describe({ limit }: QuotaUsage) {
