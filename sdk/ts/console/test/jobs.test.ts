@@ -56,3 +56,20 @@ it("lists, finds, retries and cancels jobs by keyboard", async (t) => {
   await user.sees("report.pdf");
   assert.match(await cluster.shell(await page.locator(".command code").innerText()), /result +report.pdf/);
 });
+
+it("shows the kind, group and arguments of a job after its message is gone, and a snoozed job", async (t) => {
+  const queue = cluster.client.queue("imports");
+  await queue.set({ jobRetentionMs: 3_600_000, visibilityMs: 3_600_000 });
+  const { id } = await queue.send(`<b>rows</b> ${"x".repeat(300)}`, { group: "customer-7", attributes: { kind: "import" } });
+  await (await queue.receive())[0]?.snooze(3_600_000);
+  const user = new User(await open(t, "#/queues?name=imports&state=delayed"));
+  await user.page.getByRole("row", { name: /import <b>rows<\/b> x+… group customer-7/ }).waitFor();
+  await inspect(user.page, "jobs-summary");
+  await user.follow(`Job ${id}`);
+  await user.sees("the end of its delay or snooze");
+  await user.click("Cancel job…");
+  await user.confirm("Cancel job", String(id));
+  for (const text of ["Only the start of 312 B is kept.", "<b>rows</b>", "customer-7"]) {
+    await user.sees(text);
+  }
+});

@@ -10,6 +10,7 @@ import { ActDialog, ask, openDialog, type Scope } from "../../ui/act.js";
 import { changeCommand, commandWithValue } from "../../ui/command.js";
 import { Fields, SelectField, TextField } from "../../ui/form.js";
 import { Name } from "../../ui/values.js";
+import { mayManage, togglePause } from "./pause.js";
 
 export function QueueActions({ queue }: { queue: Queue }) {
   if (!may("queue-send", queue.name)) {
@@ -17,13 +18,16 @@ export function QueueActions({ queue }: { queue: Queue }) {
   }
   return (
     <>
-      {may("queue-receive", queue.name) && (
+      {mayManage(queue.name) && (
         <>
           <button type="button" class="destructive" onClick={() => purge(queue, false)}>
             Purge…
           </button>
           <button type="button" class="destructive" onClick={() => purge(queue, true)}>
             Delete…
+          </button>
+          <button type="button" onClick={() => togglePause({ queue: queue.name }, queue.pause)}>
+            {queue.pause ? "Unpause queue…" : "Pause queue…"}
           </button>
         </>
       )}

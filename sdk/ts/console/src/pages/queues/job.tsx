@@ -1,7 +1,7 @@
 import { type Job, type JobFailure, JobService, JobState } from "#sdk/gen/flotilla/v1/job_pb.js";
 import { QueueService } from "#sdk/gen/flotilla/v1/queue_pb.js";
 import { maySee } from "../../access.js";
-import { count } from "../../format.js";
+import { count, size } from "../../format.js";
 import { absentOn, never, read, usePoll, useRead } from "../../poll.js";
 import { here, href } from "../../route.js";
 import { spell } from "../../text.js";
@@ -59,14 +59,18 @@ async function findJob(queue: string, id: string, signal: AbortSignal): Promise<
 }
 
 function JobCards({ job }: { job: Job }) {
-  const { id, currentQueue, failures } = job;
+  const { id, currentQueue, failures, summary } = job;
   return (
     <>
       <Card title="Status">
         <Facts
           of={{
+            Kind: summary?.kind && <Name of={summary.kind} />,
+            Group: summary?.group && <Name of={summary.group} />,
             Sent: <When at={job.sentAt} />,
             Due: job.dueAt && <When at={job.dueAt} />,
+            // A snooze takes back its attempt, so it looks like the delay of a new job.
+            "Waiting for": job.state === JobState.DELAYED && (job.startedAt ? "a retry" : "the end of its delay or snooze"),
             Started: job.startedAt && <When at={job.startedAt} />,
             Finished: job.finishedAt && <When at={job.finishedAt} />,
             Attempts: count(job.attempts),
@@ -92,7 +96,18 @@ function JobCards({ job }: { job: Job }) {
           <Table label="Failed attempts" rows={failures} keyOf={(failure) => String(failures.indexOf(failure))} columns={failureColumns} />
         </Card>
       )}
-      {currentQueue !== "" && maySee("queue-receive", currentQueue) && <Body queue={currentQueue} id={id} />}
+      {currentQueue !== "" && maySee("queue-receive", currentQueue) ? (
+        <Body queue={currentQueue} id={id} />
+      ) : (
+        summary && (
+          <Card title="Arguments">
+            {summary.arguments.length < summary.argumentsSize && (
+              <p class="quiet">Only the start of {size(summary.argumentsSize)} is kept.</p>
+            )}
+            <Value of={summary.arguments} name={`job-${id}-arguments`} />
+          </Card>
+        )
+      )}
     </>
   );
 }
@@ -102,16 +117,7 @@ function Body({ queue, id }: { queue: string; id: bigint }) {
   const found = useRead(QueueService.method.getMessage, { queue, id }, { everyMs: never });
   return (
     <Card title="Message">
-      <Loaded of={found}>
-        {({ message }) =>
-          message && (
-            <>
-              {message.attributes["kind"] && <Facts of={{ Kind: <Name of={message.attributes["kind"]} /> }} />}
-              <Value of={message.body} name={`message-${id}`} />
-            </>
-          )
-        }
-      </Loaded>
+      <Loaded of={found}>{({ message }) => message && <Value of={message.body} name={`message-${id}`} />}</Loaded>
     </Card>
   );
 }

@@ -1,5 +1,5 @@
 import { useSignal } from "@preact/signals";
-import { type Job, JobService, JobState } from "#sdk/gen/flotilla/v1/job_pb.js";
+import { type Job, JobService, JobState, type JobSummary } from "#sdk/gen/flotilla/v1/job_pb.js";
 import { stateNumber } from "#sdk/job-info.js";
 import { count } from "../../format.js";
 import { useRead } from "../../poll.js";
@@ -7,7 +7,7 @@ import { go, here, param } from "../../route.js";
 import { type Column, Pager, Table } from "../../ui/list.js";
 import { Card, Empty, Loaded } from "../../ui/page.js";
 import { Choice, Name, None, When } from "../../ui/values.js";
-import { Reason } from "./messages.js";
+import { Beginning, Reason } from "./messages.js";
 
 const states = ["running", "ready", "delayed", "done", "dead", "canceled", "expired"] as const;
 const jobsPerPage = 20;
@@ -28,7 +28,7 @@ export function Jobs({ queue }: { queue: string }) {
       <Loaded of={page}>
         {({ jobs, nextPageToken }) =>
           jobs.length > 0 ? (
-            <Table label="Jobs" rows={jobs} keyOf={({ id }) => String(id)} columns={columnsFor(request.state)} />
+            <Table label="Jobs" rows={jobs} keyOf={({ id }) => String(id)} columns={columnsFor(request.state, jobs)} />
           ) : (
             <Empty>{nextPageToken || request.pageToken ? `This page has no ${state} jobs.` : `No jobs are ${state}.`}</Empty>
           )
@@ -68,10 +68,33 @@ function FindJob() {
   );
 }
 
-function columnsFor(state: JobState): Column<Job>[] {
+function Summary({ of: { kind, group, arguments: body, argumentsSize: size } }: { of: JobSummary }) {
+  return (
+    <>
+      {kind && (
+        <strong>
+          <Name of={kind} max={40} />
+        </strong>
+      )}{" "}
+      <Beginning of={{ body, size }} />
+      {group && (
+        <div class="quiet small">
+          group <Name of={group} max={40} />
+        </div>
+      )}
+    </>
+  );
+}
+
+function columnsFor(state: JobState, jobs: readonly Job[]): Column<Job>[] {
   const running = state === JobState.RUNNING;
   const columns: (Column<Job> | false)[] = [
     { title: "Job", cell: ({ id }) => <JobLink id={id} /> },
+    jobs.some(({ summary }) => summary) && {
+      title: "Arguments",
+      minor: true,
+      cell: ({ summary }) => (summary ? <Summary of={summary} /> : <None />),
+    },
     running && { title: "Progress", cell: ({ progress }) => (progress.length > 0 ? <Name of={progress} max={40} /> : <None />) },
     state === JobState.CANCELED
       ? { title: "Reason", cell: ({ reason, replacedBy }) => <Reason of={replacedBy ? `replaced by job ${replacedBy}` : reason} /> }

@@ -195,7 +195,7 @@ export function Reason({ of }: { of: string }) {
   return of === "" ? <None /> : <Name of={summary.replace(/\s+/g, " ")} max={90} />;
 }
 
-function Beginning({ of: { body, size: whole } }: { of: Glimpse }) {
+export function Beginning({ of: { body, size: whole } }: { of: Pick<Glimpse, "body" | "size"> }) {
   // Truncation may split a UTF-8 character and leave up to three of its bytes.
   const ends = body.length < whole ? [0, 1, 2, 3] : [0];
   const text = ends.map((less) => textOf(body.subarray(0, body.length - less))).find((one) => one !== undefined);

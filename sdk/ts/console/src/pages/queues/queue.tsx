@@ -2,14 +2,16 @@ import { QueueService } from "#sdk/gen/flotilla/v1/queue_pb.js";
 import { maySee } from "../../access.js";
 import { about, count, counted } from "../../format.js";
 import { read, usePoll } from "../../poll.js";
-import { here } from "../../route.js";
+import { href, param } from "../../route.js";
 import { Loaded, Notice, Page, Stat, Stats } from "../../ui/page.js";
 import { Name, When } from "../../ui/values.js";
 import { QueueActions } from "./actions.js";
 import { Charts } from "./charts.js";
+import { Groups } from "./groups.js";
 import { type Recent, recentOf } from "./history.js";
 import { Jobs } from "./jobs.js";
 import { DeadLetters, DelayedMessages, ownLetters, WaitingMessages } from "./messages.js";
+import { PausedBy } from "./pause.js";
 import { type Peeked, usePeek } from "./peek.js";
 import { PushTargetCards, pushVerdict, usePushTarget } from "./push.js";
 import { pauseAfter, record, type Seen } from "./seen.js";
@@ -38,14 +40,11 @@ export function QueueDetails({ name }: { name: string }) {
   const forLetters = isForLetters(name) || (first.value?.messages.some(({ deadFrom }) => deadFrom !== "") ?? false);
   const recent = recentOf(history);
   const push = usePushTarget(queue?.hasPushTarget ? name : undefined);
-  const verdict = queue && (pushVerdict(push.value?.target) ?? judge(queue, recent, forLetters));
+  const verdict = queue && (pushVerdict(queue.pause ? undefined : push.value?.target) ?? judge(queue, recent, forLetters));
   return (
     <Page
       title={name}
-      under={{
-        title: "Queues",
-        href: here({ name: undefined, from: undefined, letters: undefined, delayed: undefined, state: undefined, jobs: undefined }),
-      }}
+      under={{ title: "Queues", href: href("queues", { prefix: param("prefix"), after: param("after") }) }}
       tools={queue && <QueueActions queue={queue} />}
       state={queue && <State queue={queue} verdict={verdict} recent={recent} />}
     >
@@ -53,10 +52,18 @@ export function QueueDetails({ name }: { name: string }) {
         {(one) =>
           one && (
             <>
-              <Notice tone={verdict?.tone ?? "busy"}>{verdict?.sentence ?? "Measuring this queue's throughput…"}</Notice>
+              <Notice tone={verdict?.tone ?? "busy"}>
+                {verdict?.sentence ?? "Measuring this queue's throughput…"}
+                {one.queue.pause && (
+                  <div>
+                    <PausedBy of={one.queue.pause} />
+                  </div>
+                )}
+              </Notice>
               <Figures {...one} recent={recent} letters={letters.value} />
               {one.queue.hasPushTarget && <PushTargetCards of={push} />}
               {one.queue.settings?.jobRetention && <Jobs queue={name} />}
+              {!forLetters && <Groups queue={one.queue} />}
               <Charts history={history} />
               {one.queue.dead > 0n &&
                 (maySee("queue-receive", lettersOf(one.queue)) ? (

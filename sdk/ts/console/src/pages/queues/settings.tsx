@@ -11,7 +11,7 @@ import { lettersOf } from "./state.js";
 export const time = (duration: Duration | undefined) =>
   duration && (msOf(duration) < 1000 ? `${Math.round(msOf(duration))} ms` : span(msOf(duration)));
 const limit = (n: number | bigint | undefined) => (n ? count(n) : undefined);
-const pace = (perSecond: number | undefined) =>
+export const pace = (perSecond: number | undefined) =>
   perSecond ? (perSecond >= 1 ? `${count(perSecond)} per second` : `one every ${span(1000 / perSecond)}`) : undefined;
 
 /** Settings shows a queue's settings and its totals. Limits that are not set are left out. */
@@ -24,6 +24,7 @@ export function Settings({ queue }: { queue: Queue }) {
           of={{
             Order: settings?.fifo ? `FIFO${settings.stops ? "; a group stops at a failure" : ""}` : "by priority, fair across groups",
             "Visibility timeout": time(settings?.visibility) ?? "30 s",
+            "Time limit per attempt": time(settings?.attemptTimeout),
             "Max deliveries": limit(settings?.deliveriesMax) ?? (queue.hasPushTarget ? "limited by the retry period" : "unlimited"),
             "Dead-letter queue": (
               <a href={href("queues", { name: lettersOf(queue) })}>

@@ -18,6 +18,9 @@ export function isForLetters(name: string, others: readonly Queue[] = []): boole
 
 /** judge diagnoses a queue. A dead-letter queue is not expected to have consumers. */
 export function judge(queue: Queue, recent: Recent, forLetters: boolean): Verdict | undefined {
+  if (queue.pause) {
+    return { tone: "warn", label: "paused", sentence: "No messages are delivered until the queue is unpaused." };
+  }
   return forLetters && queue.ready > 0n && !recent.flow?.delivered
     ? { label: "holds dead letters", sentence: "These messages failed in other queues. They stay here until you redrive them." }
     : verdictOf(queue, recent);
@@ -35,7 +38,18 @@ export function State({ queue, verdict, recent }: { queue: Queue; verdict: Verdi
           </Badge>
         </span>
       )}
-      {verdict === undefined ? <span class="quiet small">measuring…</span> : <Badge tone={verdict.tone}>{verdict.label}</Badge>}
+      {verdict === undefined ? (
+        <span class="quiet small">measuring…</span>
+      ) : (
+        <Badge tone={verdict.tone} icon={queue.pause && "paused"}>
+          {verdict.label}
+        </Badge>
+      )}
+      {queue.pausedGroups > 0n && (
+        <Badge tone="warn" icon="paused">
+          {counted(queue.pausedGroups, "paused group")}
+        </Badge>
+      )}
       {queue.dead > 0n && (
         <Badge tone="bad">{mayShare ? `${count(queue.dead)} in its dead-letter queue` : counted(queue.dead, "dead letter")}</Badge>
       )}

@@ -9,6 +9,7 @@ export interface Figures {
   readonly delayed: bigint;
   readonly stopped: bigint;
   readonly atLimit: boolean;
+  readonly pausedGroups?: bigint;
   readonly hasPushTarget?: boolean;
   readonly oldestAt?: object | undefined;
   readonly settings?: { readonly messagesMax: bigint; readonly fifo: boolean } | undefined;
@@ -52,9 +53,11 @@ function faultOf(queue: Figures, { flow, trend, standing }: Recent): Verdict | u
     return { tone, label: "at its limit", sentence };
   }
   if (queue.oldestAt === undefined) {
-    const sentence = settings?.fifo
-      ? "Each group is waiting for its first message to be acknowledged or retried. More workers would not help."
-      : "All groups that have messages are at their limits. More workers would not help.";
+    const sentence = queue.pausedGroups
+      ? "All groups that have messages are paused or blocked. More workers would not help."
+      : settings?.fifo
+        ? "Each group is waiting for its first message to be acknowledged or retried. More workers would not help."
+        : "All groups that have messages are at their limits. More workers would not help.";
     return { tone, label: "groups blocked", sentence };
   }
   if (flow === undefined || !standing || flow.delivered > 0 || flow.acked > 0) {
