@@ -50,6 +50,9 @@ func TestPauseAndGroupCommands(t *testing.T) {
 	}
 	require.Contains(t, run(usage, "queue resume jobs"), "flotilla queue unpause jobs")
 	run(usage, "queue set-limits jobs a")
+
+	require.Contains(t, run(done, "queue pause jbos"), "check its name")
+	require.NotContains(t, run(done, "queue pause jobs"), "check its name")
 }
 
 func TestConsumeCommandIsTerminatedAtTheTimeLimit(t *testing.T) {

@@ -38,6 +38,7 @@ The group '' contains the messages that were sent without one. An earlier pause 
 		if err != nil {
 			return err
 		}
+		defer noteIfUnused(ctx, env, ns.Queue(args[0]))
 		state := "paused"
 		if result.AlreadyPaused {
 			state = "already paused"
@@ -45,6 +46,14 @@ The group '' contains the messages that were sent without one. An earlier pause 
 		shown := append(pauseJSON(&result.QueuePause), output.Member{"already_paused", result.AlreadyPaused})
 		return out.PrintResult(shown, "%s %s\n", state, describePause(&result.QueuePause))
 	})
+}
+
+// noteIfUnused warns about a likely typo. A queue can be paused before its first use, so a pause succeeds for any name.
+func noteIfUnused(ctx context.Context, env *term.Env, q *flotilla.Queue) {
+	info, err := q.Info(ctx)
+	if err == nil && info.Sent == 0 && info.Settings == (flotilla.QueueSettings{}) && !info.HasPushTarget {
+		env.Notef("this queue has no messages or settings: check its name and namespace")
+	}
 }
 
 func newUnpauseCommand(env *term.Env) *cobra.Command {
