@@ -26,6 +26,7 @@ from ._direct import this_thread
 from ._errors import ClosedError
 from ._handles import AsyncHeld, AsyncRunning, AsyncStream, Paged
 from ._lock import LEAVE_SECONDS, Candidate
+from ._pool import Pool
 from ._tasks import Scope, Signal, Slots, Threaded, fire, first, ignore_exception
 
 T = TypeVar("T")
@@ -330,9 +331,8 @@ class _Threads(Threaded):
         """Use the caller's kind of threads. A forked process has none of its parent's."""
         if self._pid != os.getpid():
             self._pid = os.getpid()
-            self._threads = _host.application_threads()
-            self._idle: list[_Worker] = []
-            weakref.finalize(self, _stop_workers, self._threads, self._idle, self._pid)
+            self._pool = Pool(_host.application_threads())
+            weakref.finalize(self, self._pool.stop)
 
     async def __call__(self, *args: Any) -> Any:
         return await self.within(contextlib.nullcontext, *args)
@@ -351,14 +351,13 @@ class _Threads(Threaded):
                 outcome[1] = error
             loop.fire_threadsafe(done)
 
-        worker = self._idle.pop() if self._idle else _Worker(self._threads)
-        worker.give(call)
+        self._pool.submit(call)
         cancelled = False
         try:
             await done
         except asyncio.CancelledError:
             cancelled = True
-        self._idle.append(worker)
+        self._pool.finished()
         result, error = outcome
         if cancelled and not any(hasattr(type(arg), "cancelled") for arg in args):
             raise asyncio.CancelledError  # the callback could not observe the cancellation
@@ -367,30 +366,3 @@ class _Threads(Threaded):
         if error is not None:
             raise RuntimeError(f"the callback raised {error!r}") from error
         return result
-
-
-class _Worker:
-    """A thread that makes one call at a time."""
-
-    def __init__(self, threads: _host.Threads) -> None:
-        self._call: Callable[[], None] | None = None
-        self._given = threads.latch()
-        threads.start("flotilla-handler", self._serve)
-
-    def give(self, call: Callable[[], None] | None) -> None:
-        """Start a call. None stops the thread."""
-        self._call = call
-        self._given.set()
-
-    def _serve(self) -> None:
-        while self._given.wait() and (call := self._call) is not None:
-            self._call = None
-            call()
-            del call
-
-
-def _stop_workers(threads: _host.Threads, idle: list[_Worker], pid: int) -> None:
-    if pid == os.getpid():
-        while idle:
-            idle.pop().give(None)
-        threads.close()
