@@ -19,7 +19,7 @@ import time
 from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -406,6 +406,59 @@ class Bare(Side):
         self._connect()("QueueService/PurgeQueue", {"queue": load.name, "remove": True})
         return outcome
 
+    def ratelimit(self, load: Slice, value: bytes) -> Outcome:
+        def prepare(name: str) -> Operation:
+            call, limit = self._connect(), {"name": name, "rate": 1, "period": f"{TOKEN_SECONDS}s", "burst": BURST}
+            return lambda: expect(call("RateLimitService/CheckRateLimit", {"limit": limit})["result"]["allowed"])
+
+        return closed_loop(load, prepare)
+
+    def drain(self, load: Slice, value: bytes) -> Outcome:
+        """Handle 100 messages at a time on one thread, whatever the concurrency."""
+        call, count = self._connect(), 0
+        for part in load.parts():
+            call("QueueService/SendMessages", {"queue": load.name, "messages": [{"body": _text(value)}] * len(part)})
+        start = time.perf_counter()
+        while count < load.size:
+            count += _take(call, load.name, 100, lambda body: expect(body == value))
+        return load.size, time.perf_counter() - start
+
+    def wake(self, load: Slice, value: bytes) -> Outcome:
+        starts: queue.SimpleQueue[float] = queue.SimpleQueue()
+        receive, send = self._connect(), self._connect()
+
+        def work() -> None:
+            for _ in range(load.size):
+                _take(receive, load.name, 1, lambda _: starts.put(time.perf_counter()))
+
+        with ThreadPoolExecutor(1) as threads:
+            working, request = threads.submit(work), {"queue": load.name, "messages": [{"body": _text(value)}]}
+            outcome = time_wakes(load, lambda: send("QueueService/SendMessages", request), starts)
+            working.result()
+        return outcome
+
+    async def tasks(self, load: Slice, value: bytes) -> Outcome:
+        """Write the requests by hand, because the standard library has no HTTP client for asyncio."""
+        url = urlsplit(os.environ["FLOTILLA_API_URL"])
+        idle = [await asyncio.open_connection(url.hostname, url.port) for _ in range(load.callers)]
+        headers = f"host: {url.netloc}\r\nauthorization: {self.headers['authorization']}\r\n"
+
+        async def call(method: str, key: str, body: bytes = b"") -> bytes:
+            reader, writer = idle.pop()
+            request = f"{method} /v1/kv/{key} HTTP/1.1\r\n{headers}content-length: {len(body)}\r\n\r\n"
+            writer.write(request.encode() + body)
+            head = await reader.readuntil(b"\r\n\r\n")
+            expect(head.startswith(b"HTTP/1.1 20"))
+            content = await reader.readexactly(int(head.partition(b"Content-Length:")[2].partition(b"\r")[0] or 0))
+            idle.append((reader, writer))
+            return content if method == "GET" else head
+
+        try:
+            return await closed_loop_of_tasks(load, value, partial(call, "PUT"), partial(call, "GET"))
+        finally:
+            for _, writer in idle:
+                writer.close()
+
     def _connect(self) -> Callable[[str, dict[str, Any]], Any]:
         connection = http.client.HTTPConnection(urlsplit(os.environ["FLOTILLA_API_URL"]).netloc)
         self.connections.callback(connection.close)
@@ -418,6 +471,15 @@ class Bare(Side):
             return json.loads(response.read())
 
         return call
+
+
+def _take(call: Callable[[str, dict[str, Any]], Any], name: str, limit: int, handle: Callable[[bytes], object]) -> int:
+    """Wait for messages, then handle and acknowledge them. Return their number."""
+    messages = call("QueueService/ReceiveMessages", {"queue": name, "limit": limit, "wait": f"{TIMEOUT}s"})["messages"]
+    for message in messages:
+        handle(base64.b64decode(message["body"]))
+    call("QueueService/AckMessages", {"queue": name, "receipts": [message["receipt"] for message in messages]})
+    return len(messages)
 
 
 def _text(data: bytes) -> str:

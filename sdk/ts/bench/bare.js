@@ -1,5 +1,8 @@
 import { Agent, request } from "node:http";
 import { flotilla } from "./flotilla.js";
+import { rateLimit } from "./workloads.js";
+
+const limit = `rate=${rateLimit.rate}&period=${rateLimit.periodMs}ms&burst=${rateLimit.burst}`;
 
 /**
  * node:http against Flotilla's HTTP API, with one connection per caller.
@@ -26,6 +29,7 @@ export function bare() {
   return {
     get: (key) => call("GET", `/v1/kv/${key}`),
     put: (key, value) => call("PUT", `/v1/kv/${key}`, value),
+    check: async (name) => JSON.parse(await call("POST", `/v1/ratelimits/${name}?${limit}`)).allowed,
     queue: async (name) => ({ ...(await setup.queue(name)), send: (body) => call("POST", `/v1/queues/${name}/messages`, body) }),
     close() {
       agent.destroy();

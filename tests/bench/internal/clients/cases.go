@@ -63,9 +63,11 @@ func allCases(slowDisk bool) (cases []benchCase) {
 	const many = 64
 	add(goSDK, "clientv3", false, keyLoads(many), rangeLoads(), each(many, "txn", "lock"), watchLoads(),
 		[]load{{Workload: "lock-one", Callers: many, Bytes: small}})
-	add(goSDK, "go-redis", false, each(many, "ratelimit", "pairs"),
-		[]load{{Workload: "pairs", Callers: many, Bytes: small, Size: 200_000}}, wakeLoad())
-	add(goSDK, "clientv3", false, []load{
+	add(goSDK, "go-redis", true, each(many, "ratelimit", "pairs"), wakeLoad())
+	add(goSDK, "go-redis", false, []load{
+		{Workload: "pairs", Callers: many, Bytes: small, Size: 100_000}, {Workload: "pairs", Callers: many, Bytes: small, Size: 1_000_000},
+	})
+	add(goSDK, "clientv3", true, []load{
 		{Workload: "get", Callers: 256, Bytes: small, Clients: 256}, {Workload: "put", Callers: 256, Bytes: small, Clients: 256},
 	})
 
@@ -75,11 +77,11 @@ func allCases(slowDisk bool) (cases []benchCase) {
 	}{{typeScript, "etcd3", "ioredis", "BullMQ", many}, {python, "python-etcd3", "redis-py", "redis-py", 16}} {
 		add(sdk.client, sdk.etcdPeer, true, keyLoads(sdk.many))
 		add(sdk.client, sdk.etcdPeer, false, rangeLoads(), each(sdk.many, "txn", "lock"), watchLoads())
-		add(sdk.client, sdk.redisPeer, false, each(sdk.many, "ratelimit"))
+		add(sdk.client, sdk.redisPeer, true, each(sdk.many, "ratelimit"))
 		add(sdk.client, sdk.queuePeer, true, each(sdk.many, "send"))
-		add(sdk.client, sdk.queuePeer, false, drainLoads(slowDisk), wakeLoad())
+		add(sdk.client, sdk.queuePeer, sdk.client == python, drainLoads(slowDisk), wakeLoad())
 	}
-	add(python, "redis-py", false, []load{{Workload: "get-async", Callers: many, Bytes: small}, {Workload: "put-async", Callers: many, Bytes: small}})
+	add(python, "redis-py", true, []load{{Workload: "get-async", Callers: many, Bytes: small}, {Workload: "put-async", Callers: many, Bytes: small}})
 
 	add(plainHTTP, "etcd gateway", false, keyLoads(many), rangeLoads(), each(many, "txn", "lock"))
 	add(etcdPort, "clientv3", false, keyLoads(many), rangeLoads(), each(many, "txn", "lock"), watchLoads())

@@ -1,9 +1,13 @@
 package clients
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"math"
+	"net/http"
+	"net/url"
 	"slices"
 	"time"
 
@@ -113,7 +117,7 @@ func (d *inProcessDriver) connect(side string) (harness.Target, error) {
 		return nil, err
 	}
 	target := harness.NewFlotillaTarget(client, d.info.Namespace)
-	if d.client == plainHTTP {
+	if d.client == plainHTTP || side == sideBare {
 		return newRESTTarget(target, d.info), nil
 	}
 	return target, nil
@@ -154,6 +158,15 @@ func (d *inProcessDriver) rateLimitWorkload(ctx context.Context, side string) (h
 	check := func(ctx context.Context, name string) (bool, error) {
 		result, err := limiter.Check(ctx, name, nil)
 		return err == nil && result.Allowed, err
+	}
+	if side == sideBare {
+		bare := newHTTPCaller(d.info.APIURL, d.info.APIKey)
+		d.afterCase(bare.client.CloseIdleConnections)
+		query := fmt.Sprintf("?rate=%d&period=%v&burst=%d", limit.Rate, limit.Period, limit.Burst)
+		check = func(ctx context.Context, name string) (bool, error) {
+			_, result, err := bare.call(ctx, http.MethodPost, "/v1/ratelimits/"+url.PathEscape(name)+query, "", nil)
+			return bytes.Contains(result, []byte(`"allowed":true`)), err
+		}
 	}
 	if side == sidePeer {
 		theirs, err := harness.NewRedisLimiter(ctx, d.redisClient)

@@ -8,10 +8,13 @@ import (
 	"github.com/flotillakv/flotilla/tests/bench/internal/queues"
 )
 
-// openQueue sets up a new queue for the Go SDK or go-redis.
+// openQueue sets up a new queue for the Go SDK, for go-redis, or for direct calls of the native API.
 func (d *inProcessDriver) openQueue(ctx context.Context, side string) (runner, error) {
 	name, l := rand.Text(), d.load
 	q := queues.OnFlotilla(d.sdk.Namespace(d.info.Namespace).Queue(name))
+	if side == sideBare {
+		q = queues.OnBareHTTP(d.info, name)
+	}
 	if side == sidePeer {
 		stream, err := queues.OnRedis(ctx, d.redisClient, name)
 		if err != nil {

@@ -142,7 +142,7 @@ func PassBatches(ctx context.Context, through Batcher, pairs, batch int, slice t
 
 // keepingConnections returns an HTTP client that keeps a connection open for each caller.
 func keepingConnections() *http.Client {
-	return &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 2 * queueCallers, DisableCompression: true}}
+	return &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: (queueUnderWay + 1) * queueCallers, DisableCompression: true}}
 }
 
 var errMemberRefused = errors.New("a member of a batch was refused")
