@@ -27,7 +27,7 @@ from ._errors import ClosedError
 from ._handles import AsyncHeld, AsyncRunning, AsyncStream, Paged
 from ._lock import LEAVE_SECONDS, Candidate
 from ._pool import Pool
-from ._tasks import Scope, Signal, Slots, Threaded, fire, first, ignore_exception
+from ._tasks import Scope, Slots, Threaded, fire, first, ignore_exception, log
 
 T = TypeVar("T")
 
@@ -92,8 +92,8 @@ class _Loop(asyncio.SelectorEventLoop):
         self.thread_id: int | None = None
         self._tasks: set[asyncio.Task[Any]] = set()
         self._blocking_calls = Slots(_BLOCKING_CALLS_MAX)
-        self._signals: deque[Signal] = deque()
-        self._signalled = False
+        self._callbacks: deque[Callable[[], None]] = deque()
+        self._woken = False
 
     def serve(self) -> None:
         self.thread_id = _host.thread_id()
@@ -108,17 +108,20 @@ class _Loop(asyncio.SelectorEventLoop):
         task.add_done_callback(ignore_exception)
         return task
 
-    def fire_threadsafe(self, event: Signal) -> None:
-        """Fire a signal from a handler's thread. Handlers that finish together wake the loop only once."""
-        self._signals.append(event)
-        if not self._signalled:
-            self._signalled = True
-            self.call_soon_threadsafe(self._fire_signals)
+    def call_with_others(self, callback: Callable[[], None]) -> None:
+        """Like `call_soon_threadsafe`, but handlers that finish together wake the loop only once."""
+        self._callbacks.append(callback)
+        if not self._woken:
+            self._woken = True
+            self.call_soon_threadsafe(self._run_callbacks)
 
-    def _fire_signals(self) -> None:
-        self._signalled = False
-        while self._signals:
-            fire(self._signals.popleft())
+    def _run_callbacks(self) -> None:
+        self._woken = False
+        for _ in range(len(self._callbacks)):  # a callback that is added meanwhile wakes the loop again
+            try:
+                self._callbacks.popleft()()
+            except Exception:
+                log.exception("failed to process the result of a callback")
 
     async def getaddrinfo(self, host: Any, port: Any, **options: Any) -> Any:
         return await self._in_thread(functools.partial(_host.original("socket", "getaddrinfo"), host, port, **options))
@@ -337,32 +340,44 @@ class _Threads(Threaded):
     async def __call__(self, *args: Any) -> Any:
         return await self.within(contextlib.nullcontext, *args)
 
-    async def within(self, scope: Scope, *args: Any) -> Any:
-        loop = cast(_Loop, asyncio.get_running_loop())
-        done = _ThreadDone(loop=loop)
-        outcome: list[Any] = [None, None]
-        function = self._function
+    def start(self, scope: Scope, finished: Callable[[Any, Exception | None], None], *args: Any) -> None:
+        loop, function, pool = cast(_Loop, asyncio.get_running_loop()), self._function, self._pool
+        result: Any = None
+        failure: Exception | None = None
 
         def call() -> None:
+            nonlocal result, failure
             try:
                 with scope():
-                    outcome[0] = _checked_result(function, function(*map(wrap, args)))
+                    result = _checked_result(function, function(*map(wrap, args)))
+            except Exception as error:
+                failure = error
             except BaseException as error:
-                outcome[1] = error
-            loop.fire_threadsafe(done)
+                failure = RuntimeError(f"the callback raised {error!r}")
+                failure.__cause__ = error
+            loop.call_with_others(returned)
 
-        self._pool.submit(call)
-        cancelled = False
+        def returned() -> None:
+            pool.finished()
+            finished(result, failure)
+
+        pool.submit(call)
+
+    async def within(self, scope: Scope, *args: Any) -> Any:
+        done = _ThreadDone()
+        outcome: list[Any] = []
+
+        def finished(result: Any, error: Exception | None) -> None:
+            outcome.extend((result, error))
+            fire(done)
+
+        self.start(scope, finished, *args)
         try:
             await done
         except asyncio.CancelledError:
-            cancelled = True
-        self._pool.finished()
+            if not any(hasattr(type(arg), "cancelled") for arg in args):
+                raise  # the callback could not observe the cancellation
         result, error = outcome
-        if cancelled and not any(hasattr(type(arg), "cancelled") for arg in args):
-            raise asyncio.CancelledError  # the callback could not observe the cancellation
-        if isinstance(error, Exception):
-            raise error
         if error is not None:
-            raise RuntimeError(f"the callback raised {error!r}") from error
+            raise error
         return result

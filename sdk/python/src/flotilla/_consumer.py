@@ -8,8 +8,9 @@ import functools
 import math
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
+from typing import Any
 
 from ._calls import REQUEST_ID_SECONDS, Caller, RetryLoop
 from ._delay import RetryAfter, Snooze
@@ -18,10 +19,12 @@ from ._handles import AsyncRunning
 from ._jobs import InvalidResultError
 from ._message import AsyncMessage, nack_request, snooze_request
 from ._pace import HOLD_SECONDS, PREFETCH_VISIBILITY_MIN, HandlerPace
-from ._settler import ACK, UNTRIED, Settler
+from ._settler import ACK, UNTRIED, Settled, Settler
 from ._streams import NoStream
 from ._tasks import (
     Interrupted,
+    Scope,
+    Signal,
     Threaded,
     fire,
     first,
@@ -42,6 +45,8 @@ _JOB_HEARTBEAT_SECONDS = 10  # extensions of a tracked message detect its cancel
 _DELAY_SECONDS_MAX = 12 * 3600
 _STUCK_SECONDS = 10  # how long a handler has to return after its time limit, unless that limit is shorter
 _EFFECTS_OF_STOPPING = (InterruptedError, InvalidResultError, LostError)  # not worth reporting after a cancellation
+
+_How = tuple[str, Json]  # the method and the fields of the call that settles a message
 
 
 @dataclass(frozen=True)
@@ -91,7 +96,7 @@ class AsyncConsumer(AsyncRunning):
         self._queue = queue
         self._options = options
         self._visibility = to_duration(options.visibility, "visibility")
-        self._jobs: dict[_Job, asyncio.Task[None]] = {}  # until their messages are settled
+        self._jobs: dict[_Job, Signal] = {}  # each is done once its message is settled
         self._handling = 0
         # The messages that wait for a handler, each with the time of its receive and the time at which it is returned.
         self._prefetched: deque[tuple[AsyncMessage, float, float]] = deque()
@@ -261,7 +266,12 @@ class AsyncConsumer(AsyncRunning):
             fire(self._renew_now)
         self._keep(job, visibility - age)
         self._handling += not returns
-        self._jobs[job] = self._tasks.spawn(self._work(job, returns))
+        handler = self._options.handler
+        if isinstance(handler, Threaded) and not (returns or message.attempt_timeout or self._stopping.done()):
+            self._jobs[job] = signal()
+            self._start_thread(handler, job)
+        else:
+            self._jobs[job] = self._tasks.spawn(self._work(job, None if returns else self._handle))
 
     def _keep(self, job: _Job, seconds: float) -> None:
         """Cancel the job's handler after this time. One timer serves all jobs, because most finish long before."""
@@ -282,31 +292,83 @@ class AsyncConsumer(AsyncRunning):
                 job.cancel()
         self._expire_at(min((job.expires for job in self._jobs), default=math.inf))
 
-    async def _work(self, job: _Job, returns: bool) -> None:
+    def _start_thread(self, handler: Threaded, job: _Job) -> None:
+        """Run a blocking handler. If it succeeds, its job needs no task, which would cost more than all the rest."""
+        message, done, began = job.message, self._jobs[job], time.monotonic()
+
+        def returned(_: object, error: Exception | None) -> None:
+            self._pace.finished(time.monotonic() - began)
+            if error is not None or message._saw_cancelled or message._unsent_progress is not None:
+                finish(self._work(job, lambda _: self._conclude(job, error)))
+                return
+            self._free_handler()
+            if message._settled:
+                acked(None)
+            else:
+                self._settle(message, ACK, acked)
+
+        def acked(failure: BaseException | None) -> None:
+            if failure is None:
+                self._forget(job)
+                fire(done)
+            else:
+                finish(self._fail_to_settle(job, failure))
+
+        def finish(rest: Coroutine[Any, Any, None]) -> None:
+            self._tasks.spawn(rest).add_done_callback(lambda _: fire(done))
+
+        try:
+            handler.start(self._scope(message), returned, message)
+        except RuntimeError as error:  # no thread could be started
+            self._tasks.loop.call_soon(returned, None, error)
+
+    async def _work(self, job: _Job, handle: Callable[[_Job], Coroutine[Any, Any, _How | None]] | None) -> None:
+        """Settle a message as `handle` says. Without it, return the message."""
         try:
             try:
-                how = UNTRIED if returns else await self._handle(job)
+                how = UNTRIED if handle is None else await handle(job)
             finally:
-                self._handling -= not returns
-                self._start_prefetched()
-                self._freed()
+                if handle is not None:
+                    self._free_handler()
             if how is not None and not job.message._settled and not (job.message._stale and how is not ACK):
                 if how is not UNTRIED:
                     await job.message._flush_progress()
-                settled = self._settler.add(job.message, how, self._pace.gather_seconds)
-                if not self._handling and not self._receive_is_due():  # nothing is about to join it
-                    self._settler.flush()
-                if (failure := await settled) is not None:
-                    raise failure
-        except ClosedError:
-            pass
+                outcome: asyncio.Future[BaseException | None] = self._tasks.loop.create_future()
+                self._settle(job.message, how, lambda error: None if outcome.done() else outcome.set_result(error))
+                await self._report_failure(await outcome, job.message)
         except FlotillaError as error:
-            await self._report(error, job.message)
+            await self._report_failure(error, job.message)
         finally:
-            del self._jobs[job]
-            self._freed()
+            self._forget(job)
 
-    async def _handle(self, job: _Job) -> tuple[str, Json] | None:
+    async def _fail_to_settle(self, job: _Job, failure: BaseException) -> None:
+        try:
+            await self._report_failure(failure, job.message)
+        finally:
+            self._forget(job)
+
+    async def _report_failure(self, failure: BaseException | None, message: AsyncMessage) -> None:
+        if isinstance(failure, Exception) and not isinstance(failure, ClosedError):
+            await self._report(failure, message)
+
+    def _free_handler(self) -> None:
+        self._handling -= 1
+        self._start_prefetched()
+        self._freed()
+
+    def _settle(self, message: AsyncMessage, how: _How, settled: Settled) -> None:
+        self._settler.add(message, how, self._pace.gather_seconds, settled)
+        if not self._handling and not self._receive_is_due():  # nothing is about to join it
+            self._settler.flush()
+
+    def _forget(self, job: _Job) -> None:
+        del self._jobs[job]
+        self._freed()
+
+    def _scope(self, message: AsyncMessage) -> Scope:
+        return functools.partial(handler_scope, self._caller.tracing, message.attributes)
+
+    async def _handle(self, job: _Job) -> _How | None:
         """Run the handler, and return the call that settles the message, if it needs one."""
         message = job.message
         if self._stopping.done() or message._cancelled:
@@ -314,6 +376,11 @@ class AsyncConsumer(AsyncRunning):
         began = time.monotonic()
         error = await (self._invoke_with_limit(job) if message.attempt_timeout else self._invoke(job))
         self._pace.finished(time.monotonic() - began)
+        return await self._conclude(job, error)
+
+    async def _conclude(self, job: _Job, error: BaseException | None) -> _How | None:
+        """Report the error of a handler that has ended, and decide how to settle its message."""
+        message = job.message
         if message._timed_out and not message._settled and (error or message._saw_cancelled or job.interrupted):
             await self._report(_time_limit_error(message, error), message)
             return None  # the server fails the attempt, and a nack could replace its reason or undo the attempt
@@ -361,7 +428,7 @@ class AsyncConsumer(AsyncRunning):
 
     async def _invoke(self, job: _Job) -> BaseException | None:
         """Run the handler, and return its error."""
-        scope = functools.partial(handler_scope, self._caller.tracing, job.message.attributes)
+        scope = self._scope(job.message)
         if isinstance(handler := self._options.handler, Threaded):  # a thread cannot be cancelled, so it needs no task
             try:
                 await handler.within(scope, job.message)

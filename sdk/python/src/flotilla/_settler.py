@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
+from collections.abc import Callable
 
 from ._calls import Caller, RetryLoop
 from ._errors import FlotillaError, UnavailableError, copy_of
@@ -17,7 +18,8 @@ UNTRIED: tuple[str, Json] = "NackMessages", {"untried": True}
 _RECEIPTS_MAX = 1000
 _SETTLE_SECONDS = 10  # how long a stopping consumer retries acks and nacks
 
-_Group = list[tuple[AsyncMessage, "asyncio.Future[BaseException | None]"]]
+Settled = Callable[[BaseException | None], None]
+_Group = list[tuple[AsyncMessage, Settled]]
 
 
 class Settler:
@@ -34,25 +36,22 @@ class Settler:
         self._timer: asyncio.TimerHandle | None = None
         grace_over.add_done_callback(self._stop)
 
-    def add(self, message: AsyncMessage, how: tuple[str, Json], gather: float) -> asyncio.Future[BaseException | None]:
-        """Settle a message with a method and its fields. The future's result is the error, if there is one.
+    def add(self, message: AsyncMessage, how: tuple[str, Json], gather: float, settled: Settled) -> None:
+        """Settle a message with a method and its fields. `settled` then gets the error, or None.
 
         A plain ack or an untried nack waits for others, until the next flush or for `gather` seconds.
         """
-        loop = self._link.tasks.loop
-        outcome: asyncio.Future[BaseException | None] = loop.create_future()
         if how is ACK and message._results:
             how = how[0], {"results": message._results}
         if how is not ACK and how is not UNTRIED:
-            self._start([(message, outcome)], *how)
-            return outcome
+            self._start([(message, settled)], *how)
+            return
         group = self._acks if how is ACK else self._untried
-        group.append((message, outcome))
+        group.append((message, settled))
         if len(group) == _RECEIPTS_MAX:
             self.flush()
         elif self._timer is None:
-            self._timer = loop.call_later(gather, self.flush)
-        return outcome
+            self._timer = self._link.tasks.loop.call_later(gather, self.flush)
 
     def flush(self) -> bool:
         """Send the gathered messages in the next iteration of the event loop. Return whether there are any."""
@@ -92,8 +91,7 @@ class Settler:
         self._sending.remove(task)
         text = "the consumer stopped before the server confirmed the ack or nack: the message may be redelivered"
         failure = UnavailableError(text, "UNREACHABLE", outcome_unknown=True) if task.cancelled() else task.exception()
-        for at, (message, outcome) in enumerate(group):
+        for at, (message, settled) in enumerate(group):
             error = task.result()[at] if failure is None else failure
             message._settled |= error is None
-            if not outcome.done():
-                outcome.set_result(copy_of(error) if isinstance(error, FlotillaError) else error)
+            settled(copy_of(error) if isinstance(error, FlotillaError) else error)

@@ -29,8 +29,15 @@ class Interrupted(Exception):
 class Threaded:
     """An application callback that runs on another thread."""
 
+    def start(self, scope: Scope, finished: Callable[[Any, Exception | None], None], *args: Any) -> None:
+        """Call the callback inside a context manager that is entered on its thread.
+
+        `finished` then gets its result and its error, on the event loop.
+        """
+        raise NotImplementedError
+
     async def within(self, scope: Scope, *args: Any) -> Any:
-        """Call the callback inside a context manager that is entered on its thread."""
+        """Like `start`, but return the result."""
         raise NotImplementedError
 
 
