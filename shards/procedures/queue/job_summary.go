@@ -32,7 +32,7 @@ func summarize(tx procedure.Tx, m *flotillav1.Message) *flotillav1.JobSummary {
 		size--
 	}
 	return &flotillav1.JobSummary{
-		Kind: head(m.GetAttributes()[kindAttribute], kindBytesMax), Group: m.GetGroup(),
+		Kind: beginningOf(m.GetAttributes()[kindAttribute], kindBytesMax), Group: m.GetGroup(),
 		Arguments: body[:size], ArgumentsSize: uint32(len(body)),
 	}
 }
@@ -41,15 +41,12 @@ func summarize(tx procedure.Tx, m *flotillav1.Message) *flotillav1.JobSummary {
 // Go panic in its first.
 func shortenFailure(tx procedure.Tx, text string) string {
 	if len(text) <= failureBytesMax || predatesJobSummaries(tx) {
-		return head(text, failureBytesMax)
+		return beginningOf(text, failureBytesMax)
 	}
 	const gap = " … "
 	tail := text[len(text)-(failureBytesMax-failureHeadBytes-len(gap)):]
-	return head(text, failureHeadBytes) + gap + strings.ToValidUTF8(tail, "")
+	return beginningOf(text, failureHeadBytes) + gap + strings.ToValidUTF8(tail, "")
 }
-
-// head returns up to size bytes of a text. It drops half a character, which could not be encoded.
-func head(text string, size int) string { return strings.ToValidUTF8(text[:min(len(text), size)], "") }
 
 // hideSummaries removes the summaries of the jobs whose messages the caller may not read. A handle is often passed to a browser,
 // which may learn the job's state and result, but not its arguments.
