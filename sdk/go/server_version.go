@@ -12,7 +12,7 @@ import (
 )
 
 // serverRequirement is part of every error that an unsupported server can cause.
-const serverRequirement = "this client needs a server of 0.5.0 or later"
+const serverRequirement = "this client needs a server of 0.5.0 or later (0.6.0 for its newest features)"
 
 var errServerTooOld = errors.New(serverRequirement)
 

@@ -18,7 +18,7 @@ import (
 )
 
 // Requirement is part of every error that an unsupported server can cause.
-const Requirement = "this client needs a server of 0.5.0 or later"
+const Requirement = "this client needs a server of 0.5.0 or later (0.6.0 for its newest features)"
 
 // A Port is a server's port, identified by the path of a write that it has served since 0.5.0.
 type Port string

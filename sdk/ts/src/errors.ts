@@ -231,7 +231,7 @@ export function invalid(message: string, field?: string, cause?: unknown): Floti
 /** @internal Ends the streams of a node that the client leaves to spread the load. It is not a failure, so it is not reported. */
 export const moved = /* @__PURE__ */ make("the client has moved to another node", { reason: "UNREACHABLE" });
 
-const serverRequirement = "this client needs a server of 0.5.0 or later";
+const serverRequirement = "this client needs a server of 0.5.0 or later (0.6.0 for its newest features)";
 
 /** @internal Creates the error for a call that the server is too old to serve. */
 export function serverTooOld(outcomeUnknown: boolean): FlotillaError {

@@ -19,7 +19,7 @@ Data: TypeAlias = str | bytes
 Duration: TypeAlias = float | timedelta
 """A duration, as a timedelta or a number of seconds."""
 
-_SERVER_REQUIREMENT = "this client needs a server of 0.5.0 or later"
+_SERVER_REQUIREMENT = "this client needs a server of 0.5.0 or later (0.6.0 for its newest features)"
 
 # The names of flotilla.v1.Reason, in the order of their numbers.
 REASONS = """
