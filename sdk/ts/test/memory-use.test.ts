@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { it } from "node:test";
 import { queryObjects } from "node:v8";
 import { client } from "./node.js";
+import { eventually } from "./timing.js";
 
 /** grown calls `step` repeatedly, and returns the increase in live promises. The first fifth of the calls is a warm-up. */
 async function grown(steps: number, step: () => Promise<unknown>): Promise<number> {
@@ -25,20 +26,20 @@ it("does not leak stream messages", async () => {
   assert.ok(more < 200, `there are ${more} promises more`);
 });
 
-it("does not leak messages that a consumer has processed", async () => {
+it("does not leak messages that a consumer has processed", async (t) => {
   const queue = client.queue("many");
-  await queue.sendAll(Array.from({ length: 500 }, String));
   const ended = new AbortController();
-  let handled = () => {};
-  const consumer = queue.consume(() => handled(), { concurrency: 1, signal: ended.signal });
-  const more = await grown(
-    500,
-    () =>
-      new Promise<void>((resolve) => {
-        handled = resolve;
-      }),
-  );
-  ended.abort();
-  await consumer;
-  assert.ok(more < 200, `there are ${more} promises more`);
+  let handled = 0;
+  const consumer = queue.consume(() => void handled++, { concurrency: 1, signal: ended.signal });
+  t.after(() => {
+    ended.abort();
+    return consumer;
+  });
+  await queue.send("warm-up");
+  await eventually(() => handled > 0);
+  const early = queryObjects(Promise, { format: "count" });
+  await queue.sendAll(Array.from({ length: 500 }, String));
+  await eventually(() => handled > 500);
+  // Pending acknowledgements hold promises too, but unlike a leak they end.
+  await eventually(() => queryObjects(Promise, { format: "count" }) - early < 200, 200);
 });
