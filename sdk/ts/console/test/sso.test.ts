@@ -192,6 +192,36 @@ it("shows a conflict when two people replace only the client secret", async (t) 
   await submit(page, "Save");
 });
 
+it("does not report a secret as saved that was entered after a lost response", async (t) => {
+  const page = await open(t, "#/sso");
+  await press(page, button(page, "Edit provider"));
+  await type(page, "Client secret", "mistyped");
+  await type(page, "Omitted scopes", "profile");
+  // The first save takes effect, but the dialog gets no response, and cannot read the result either.
+  const value = Buffer.from(toBinary(ErrorInfoSchema, create(ErrorInfoSchema, { reason: Reason.INTERNAL }))).toString("base64");
+  const failure = { status: 500, json: { code: "internal", message: "lost", details: [{ type: ErrorInfoSchema.typeName, value }] } };
+  let failing = false;
+  await page.route("**/GetSSOProvider*", (route) => (failing ? route.fulfill(failure) : route.fallback()));
+  await page.route(
+    "**/SetSSOProvider",
+    async (route) => {
+      await route.fetch();
+      failing = true;
+      await route.fulfill(failure);
+    },
+    { times: 1 },
+  );
+  await press(page, button(page, "Save"));
+  await page.getByText("There was no response").waitFor();
+  failing = false;
+
+  await type(page, "Client secret", "secret");
+  await press(page, button(page, "Save"));
+  await page.getByText("saving replaces it with yours").waitFor();
+  await press(page, button(page, "Keep only my changes"));
+  await submit(page, "Save");
+});
+
 it("sets the provider's compatibility options, and clears them with the displayed CLI command", async (t) => {
   const page = await open(t, "#/sso");
   await press(page, button(page, "Edit provider"));

@@ -41,6 +41,7 @@ export function mergeField<T>(input: Bound<T>, read: (provider: SSOProvider | un
 export function useEdit(seen: Stored, describe: (provider: SSOProvider) => string | undefined, fields: readonly FieldMerge[]) {
   const base = useSignal(seen);
   const conflicting = useSignal<(Stored & { readonly overSecret: boolean }) | undefined>(undefined);
+  const sentSecret = useRef("");
   const textOf = (provider: SSOProvider | undefined) => provider && describe(provider);
   const resolve = () => {
     base.value = conflicting.value ?? base.value;
@@ -92,12 +93,16 @@ export function useEdit(seen: Stored, describe: (provider: SSOProvider) => strin
           throw new Error("Nothing was saved yet.");
         }
         const request = { provider: change(provider ?? create(SSOProviderSchema)), clientSecret, ifVersion: version };
+        sentSecret.current = clientSecret;
         return api.unary(SSOService.method.setSSOProvider, request);
       };
       return {
         said,
         run,
-        applied: async () => wanted() !== textOf(base.value.provider) && wanted() === textOf((await readProvider()).provider),
+        applied: async () =>
+          clientSecret === sentSecret.current &&
+          wanted() !== textOf(base.value.provider) &&
+          wanted() === textOf((await readProvider()).provider),
       };
     },
   };
