@@ -135,10 +135,11 @@ it("does not delete a namespace that was recreated, or purge a queue that was sh
 it("says that a page is stale while the server rejects a poll", async (t) => {
   const user = new User(await open(t, "#/schedules"));
   await user.sees("There are no schedules here.");
-  await user.page.route("**/ListSchedules*", fail);
+  let failing = true;
+  await user.page.route("**/ListSchedules*", (route) => (failing ? fail(route) : route.fallback()));
   await user.sees("This page has not been fully updated since");
   await user.page.getByRole("banner").getByText("Stale").waitFor();
-  await user.page.unrouteAll();
+  failing = false;
   await user.page.getByRole("banner").getByText("Live").waitFor();
 });
 

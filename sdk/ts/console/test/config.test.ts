@@ -229,6 +229,8 @@ it("does not merge the content of an aborted rollout into a draft", async (t) =>
   await configs.publish("merged", limits(900), { ...yaml, rollout: { percent: 10 } });
   await cluster.shell("flotilla config rollout merged --abort");
   await user.sees("Its rollout was aborted.");
+  // The conflict is loaded again when the page sees the end of the rollout, which could replace the button during the click.
+  await user.page.getByText("It replaces version").waitFor({ state: "detached" });
   await user.click("Merge their changes");
   assert.equal(await text(user.page).inputValue(), limits(100, "us"));
 });
