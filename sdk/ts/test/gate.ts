@@ -14,6 +14,8 @@ export class Gate {
   readonly refused = new Map<string, number>();
   /** The number of calls that got a response, by method. */
   readonly answered = new Map<string, number>();
+  /** The methods for which a long poll got a response. */
+  readonly longPolled = new Set<string>();
   #reason: Refusal | undefined;
   #methods: readonly string[] | undefined;
   #closed = new AbortController();
@@ -26,7 +28,13 @@ export class Gate {
     };
     const { unary, stream } = createConnectTransport({ baseUrl: node.url, httpVersion: "2", interceptors: [authorize] });
     const transport: Transport = {
-      unary: (method, signal, ...rest) => this.#pass(method.name, signal, (either) => unary(method, either, ...rest)),
+      unary: async (method, signal, timeoutMs, header, input, ...rest) => {
+        const response = await this.#pass(method.name, signal, (either) => unary(method, either, timeoutMs, header, input, ...rest));
+        if ((input as { wait?: unknown }).wait !== undefined) {
+          this.longPolled.add(method.name);
+        }
+        return response;
+      },
       stream: (method, signal, ...rest) =>
         this.#pass(method.name, signal, async (either) => {
           const response = await stream(method, either, ...rest);

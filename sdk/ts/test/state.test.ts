@@ -55,7 +55,7 @@ describe("the state of a client", () => {
     gate.client.close();
   });
 
-  it("recovers as soon as the server accepts a previously rejected call", { timeout: 12_000 }, async () => {
+  it("recovers as soon as the server accepts a previously rejected call", async () => {
     const states = new States();
     const gate = new Gate(node, { onStateChange: states.tell });
     const ended = new AbortController();
@@ -64,6 +64,7 @@ describe("the state of a client", () => {
     assert.equal((await states.next()).connected, false);
     gate.open();
     assert.equal((await states.next()).connected, true);
+    assert.ok(!gate.longPolled.has("AwaitMessages"), "the recovery must not wait for a long poll to end");
     const observer = gate.client.configs.observe("taken-again", { signal: ended.signal });
     await observer.next();
     gate.refuse("QUOTA_EXCEEDED", ["FetchConfigs"]);
@@ -71,6 +72,7 @@ describe("the state of a client", () => {
     assert.equal((await states.next()).connected, false);
     gate.open();
     assert.equal((await states.next()).connected, true);
+    assert.ok(!gate.longPolled.has("FetchConfigs"), "the recovery must not wait for a long poll to end");
     ended.abort();
     await Promise.all([consumer, next]);
     gate.client.close();
