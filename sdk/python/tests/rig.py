@@ -115,6 +115,7 @@ class Relay:
         self.fail_from = None  # once a request contains these bytes, disconnect on every request
         self._failing = False
         self.recorded = None  # if set to a bytearray, it receives the bytes of all requests
+        self._recorded_by_connection = []
         self.rewrite = None  # if set to two byte strings of equal length, the first is replaced in requests
         self.requests = 0
         self.connections = 0
@@ -139,6 +140,10 @@ class Relay:
             yield
         finally:
             self._flowing.set()
+
+    def count(self, mark):
+        """Count a byte string in the recorded requests. In `recorded`, data from another connection can split it."""
+        return sum(data.count(mark) for data in self._recorded_by_connection)
 
     def cut(self):
         """Close all open connections."""
@@ -173,6 +178,8 @@ class Relay:
         self._sockets.discard(near)
 
     def _pass(self, source, target, doomed, requests):
+        recorded = bytearray()
+        self._recorded_by_connection.append(recorded)
         with contextlib.suppress(OSError):
             target.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             while (data := source.recv(1 << 16)) and (requests or not doomed.is_set()):
@@ -180,6 +187,7 @@ class Relay:
                     self.requests += data.count(b"POST /")
                     if self.recorded is not None:
                         self.recorded += data
+                        recorded += data
                     if self._failing or (self.fail_from and self.fail_from in data):
                         self._failing = True
                         break

@@ -140,11 +140,11 @@ class Credentials(Case):
 
     def test_an_api_key_rotation_is_not_retried_if_its_response_is_lost(self):
         line, old = self.relay(), self.client.tenant.create_api_key()
-        line.lose_answer_to = b"RotateAPIKey"
+        line.recorded, line.lose_answer_to = bytearray(), b"RotateAPIKey"
         with self.assertRaises(flotilla.UnavailableError) as caught:
             self.connect(line.url).tenant.rotate_api_key(old.id)
         self.assertTrue(caught.exception.outcome_unknown)
-        self.assertEqual(line.requests, 1)
+        self.assertEqual(line.count(b"RotateAPIKey"), 1)  # the client also probes the server after the failure
 
     def test_a_token_has_only_the_requested_permissions(self):
         reader = Permission(["read"], self.namespace, "a/")

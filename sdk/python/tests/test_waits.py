@@ -23,6 +23,8 @@ class Waits(Case):
         limits = flotilla.ApiKeyLimits(connections_max=5)
         return self.connect(api_key=self.client.tenant.create_api_key(limits=limits).secret)
 
+    # A stream that starts slowly makes the client open more connections, to look for a proxy that buffers requests.
+    @mock.patch.multiple("flotilla._streams", _DOUBT_SECONDS=PATIENCE, _START_SECONDS=PATIENCE)
     def test_thousands_of_waits_and_watches_use_at_most_four_connections(self):
         relay = self.relay()
         relay.recorded = bytearray()
@@ -33,7 +35,7 @@ class Waits(Case):
                 queue = client.queue("jobs")
                 waits = asyncio.gather(*(queue.wait_job(one) for one in sent), return_exceptions=True)
                 watches = await asyncio.gather(*(client.kv.watch("key") for _ in range(300)))
-                await asyncio.to_thread(eventually, lambda: relay.recorded.count(b"GetJob") >= WAITS)
+                await asyncio.to_thread(eventually, lambda: relay.count(b"GetJob") >= WAITS)
                 await client.kv.put("key", "value")
                 for watch in watches:
                     self.assertEqual((await anext(watch)).entry.value, b"value")
@@ -43,7 +45,7 @@ class Waits(Case):
 
         asyncio.run(asyncio.wait_for(run(), 2 * PATIENCE))
         self.assertLessEqual(relay.connections, 4)
-        self.assertEqual(relay.recorded.count(b"GetJob"), WAITS, "a wait was repeated")
+        self.assertEqual(relay.count(b"GetJob"), WAITS, "a wait was repeated")
 
     def test_a_key_with_five_connections_keeps_its_lock_and_finishes_its_jobs(self):
         client, count = self.limited_client(), 20
