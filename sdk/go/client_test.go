@@ -40,6 +40,12 @@ func (s *server) Pipeline(ctx context.Context, stream *connect.BidiStream[flotil
 		}
 		response := &flotillav1.PipelineResponse{}
 		for _, op := range message.GetOperations() {
+			if op.GetOperation() == nil { // a probe, which the client sends whenever a new stream is slow
+				result := refusal(connect.CodeInvalidArgument, flotillav1.Reason_REASON_INVALID_FIELD, nil)
+				result.Id = op.GetId()
+				response.Results = append(response.Results, result)
+				continue
+			}
 			s.mu.Lock()
 			s.seen = append(s.seen, op)
 			s.mu.Unlock()
