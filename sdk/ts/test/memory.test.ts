@@ -12,7 +12,6 @@ import {
   type PutOptions,
   type Queue,
   type QueueSettings,
-  type ReceiveOptions,
   type Registration,
   type SendOptions,
 } from "@flotilla/client";
@@ -129,29 +128,17 @@ describe("the in-memory clock", () => {
     for (const text of texts) {
       await mails.send(text);
     }
-    const receive = mails.receive.bind(mails);
-    let asked = () => {};
-    mock.method(mails, "receive", async (options: ReceiveOptions) => {
-      asked();
-      const next = new Promise<void>((resolve) => {
-        asked = resolve;
-      });
-      const messages = await receive(options);
-      for (const message of messages) {
-        const ack = message.ack.bind(message);
-        mock.method(message, "ack", async () => {
-          if (message.text() !== "c") {
-            await next;
-          }
-          await ack();
-        });
-      }
-      return messages;
-    });
+    const second = Promise.withResolvers<void>();
+    const internal = mails as unknown as { ackAll(...args: unknown[]): Promise<unknown> };
+    const ackAll = internal.ackAll.bind(mails);
+    const acks = mock.method(internal, "ackAll", (...args: unknown[]) => second.promise.then(() => ackAll(...args)));
     const ended = new AbortController();
     const dealt: string[] = [];
     await mails.consume(
       (message) => {
+        if (message.text() === "b") {
+          second.resolve();
+        }
         if (dealt.push(message.text()) === texts.length) {
           ended.abort();
         }
@@ -159,6 +146,7 @@ describe("the in-memory clock", () => {
       { signal: ended.signal, concurrency: 1 },
     );
     assert.deepEqual(dealt, texts);
+    assert.ok(acks.mock.callCount() > 0);
     assert.equal((await mails.get()).inFlight, 0n);
   });
 
