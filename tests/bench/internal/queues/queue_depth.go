@@ -3,6 +3,7 @@ package queues
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"strconv"
 	"sync"
@@ -60,11 +61,11 @@ func (b *Scenario) MeasureQueueDepth(ctx context.Context) error {
 		return err
 	}
 	r.Empty = u.Memory
-	alone, err := quietGroup(ctx, ns.Queue("quiet"), false)
+	alone, err := quietGroup(ctx, ns.Queue("quiet"), jobTime{groupWork, groupWork}, false)
 	if err != nil {
 		return err
 	}
-	beside, err := quietGroup(ctx, ns.Queue("noisy"), true)
+	beside, err := quietGroup(ctx, ns.Queue("noisy"), jobTime{groupWork, groupWork}, true)
 	if err != nil {
 		return err
 	}
@@ -118,9 +119,14 @@ func milliseconds(list []time.Duration, percent int) float64 {
 	return float64(harness.Percentile(list, percent)) / float64(time.Millisecond)
 }
 
+// A jobTime is the range of the time that a handler takes.
+type jobTime struct{ least, most time.Duration }
+
+func (j jobTime) next() time.Duration { return j.least + rand.N(j.most-j.least+1) }
+
 // quietGroup sends one group's messages at a low rate, and returns their wait times. If busy is set, busyGroup keeps busyBacklog
 // more messages queued than it had before.
-func quietGroup(ctx context.Context, q *flotilla.Queue, busy bool) (waits []time.Duration, err error) {
+func quietGroup(ctx context.Context, q *flotilla.Queue, work jobTime, busy bool) (waits []time.Duration, err error) {
 	working, stop := context.WithTimeout(ctx, groupSlice)
 	defer stop()
 	began := time.Now().UnixNano()
@@ -143,7 +149,7 @@ func quietGroup(ctx context.Context, q *flotilla.Queue, busy bool) (waits []time
 				waits = append(waits, time.Duration(time.Now().UnixNano()-sent))
 				mu.Unlock()
 			}
-			return harness.Wait(ctx, groupWork)
+			return harness.Wait(ctx, work.next())
 		}, &flotilla.ConsumeOptions{Concurrency: groupConsumers}))
 	})
 	if busy {

@@ -21,14 +21,17 @@ const (
 type queueGroupsResult struct {
 	Groups   int `json:"groups"`
 	Messages int `json:"messages"`
-	// IdleP99 is the p99 wait of a quiet group in an otherwise empty queue. BesideP99 is its wait beside one group with Messages.
-	IdleP99   float64 `json:"idle_p99_ms"`
-	BesideP99 float64 `json:"beside_p99_ms"`
-	// LimitedP99 is its wait once the large group is limited to half of the handlers.
-	LimitedP99 float64 `json:"limited_p99_ms"`
+	// IdleP99 is the p99 wait of a quiet group in an otherwise empty queue. Beside has its waits beside one group with Messages.
+	IdleP99 float64      `json:"idle_p99_ms"`
+	Beside  []besideWait `json:"beside"`
 	// Even is the time to list Groups of equal size, which is the worst case. Skewed is that time once a few groups are much larger.
 	Even   listTimes `json:"list_even"`
 	Skewed listTimes `json:"list_skewed"`
+}
+
+type besideWait struct {
+	Jobs string  `json:"jobs"`
+	P99  float64 `json:"p99_ms"`
 }
 
 type listTimes struct {
@@ -53,37 +56,52 @@ func (b *Scenario) MeasureQueueGroups(ctx context.Context) error {
 	}
 	b.report.QueueGroups = r
 	messages := harness.Thousands(float64(r.Messages))
-	fmt.Fprintf(b.Out, "\na quiet group's messages wait: p99 %.2f ms alone, %.2f ms beside a group with %s messages (%.2fx)\n",
-		r.IdleP99, r.BesideP99, messages, r.BesideP99/r.IdleP99)
-	fmt.Fprintf(b.Out, "once that group is limited to half of the handlers: p99 %.2f ms (%.2fx)\n", r.LimitedP99, r.LimitedP99/r.IdleP99)
+	fmt.Fprintf(b.Out, "\na quiet group's messages wait: p99 %.2f ms alone, and beside a group with %s messages:\n", r.IdleP99, messages)
+	for _, w := range r.Beside {
+		fmt.Fprintf(b.Out, "  jobs of %s: p99 %.2f ms (%.2fx)\n", w.Jobs, w.P99, w.P99/r.IdleP99)
+	}
 	fmt.Fprintf(b.Out, "list the largest of %s groups with %s messages: %s if all are equal, %s if %d are much larger\n",
 		harness.Thousands(float64(r.Groups)), messages, r.Even, r.Skewed, listedGroups)
 	return nil
 }
 
-// measureQuietGroup alternates between an idle queue and one whose large group keeps all handlers busy, or half of them.
+// measureQuietGroup alternates between an idle queue and one whose large group keeps the handlers busy.
 func (b *Scenario) measureQuietGroup(ctx context.Context, ns *flotilla.Namespace, r *queueGroupsResult) error {
 	idle, noisy := ns.Queue("idle"), ns.Queue("noisy")
 	if err := b.FillGroups(ctx, noisy, r.Messages, func(int) string { return busyGroup }); err != nil {
 		return err
 	}
-	var waits [3][]time.Duration
+	const ms = time.Millisecond
+	phases := []struct {
+		name  string
+		q     *flotilla.Queue
+		job   jobTime
+		limit int
+		waits []time.Duration
+	}{
+		{q: idle, job: jobTime{50 * ms, 50 * ms}},
+		{name: "25 to 75 ms", q: noisy, job: jobTime{25 * ms, 75 * ms}},
+		{name: "50 ms, which all end together", q: noisy, job: jobTime{50 * ms, 50 * ms}},
+		{name: "50 ms, with the large group limited to 48 handlers", q: noisy, job: jobTime{50 * ms, 50 * ms}, limit: 48},
+		{name: "5 ms, which keep the CPUs busy", q: noisy, job: jobTime{5 * ms, 5 * ms}},
+	}
 	for range b.Opts.Rounds {
-		for i, phase := range []struct {
-			q     *flotilla.Queue
-			limit int
-		}{{idle, 0}, {noisy, 0}, {noisy, groupConsumers / 2}} {
-			if _, err := phase.q.SetGroupLimits(ctx, busyGroup, flotilla.GroupLimitsChange{InFlightMax: &phase.limit}); err != nil {
+		for i := range phases {
+			p := &phases[i]
+			if _, err := p.q.SetGroupLimits(ctx, busyGroup, flotilla.GroupLimitsChange{InFlightMax: &p.limit}); err != nil {
 				return err
 			}
-			more, err := quietGroup(ctx, phase.q, phase.q == noisy)
+			more, err := quietGroup(ctx, p.q, p.job, false)
 			if err != nil {
 				return err
 			}
-			waits[i] = append(waits[i], more...)
+			p.waits = append(p.waits, more...)
 		}
 	}
-	r.IdleP99, r.BesideP99, r.LimitedP99 = milliseconds(waits[0], 99), milliseconds(waits[1], 99), milliseconds(waits[2], 99)
+	r.IdleP99 = milliseconds(phases[0].waits, 99)
+	for _, p := range phases[1:] {
+		r.Beside = append(r.Beside, besideWait{p.name, milliseconds(p.waits, 99)})
+	}
 	return nil
 }
 
