@@ -61,11 +61,13 @@ class Hosted(Case):
             self.assertEqual([work(), work()], ["1", "1"])
             self.client.configs.publish("limits", "2")
             eventually(lambda: work() == "2")
+            self.assertNotIn("Traceback", self.log.read_text())
             server.terminate()
             server.wait(PATIENCE)
         except Exception as error:
             raise AssertionError(self.log.read_text()) from error
-        self.assertNotIn("Traceback", self.log.read_text())
+        # If any daemon thread ends while Python exits, greenlet 2 imports gc too late, and prints its own traceback.
+        self.assertNotRegex(self.log.read_text(), r'File ".*/flotilla/\w+\.py"')
 
 
 class Servers(Hosted):
