@@ -119,7 +119,8 @@ func TestAutomaticBackupsSurviveMistakesInARestart(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
 		share := filepath.Join(t.TempDir(), "share")
 		flags := []string{"--data-shards", "1", "--backup-to", share, "--backup-every", "2s"}
-		node := process.Dev(t, append(flags, "--backup-encrypt-to", succeeds(age.GenerateX25519Identity())(t).Recipient().String())...)
+		publicKey := succeeds(age.GenerateX25519Identity())(t).Recipient().String()
+		node := process.Dev(t, append(flags, "--backup-encrypt-to", publicKey)...)
 		waitForBackup := func() {
 			sets := func() int { return len(succeeds(filepath.Glob(share + "/_cluster.*/manifest.json"))(t)) }
 			before := sets()
@@ -133,6 +134,10 @@ func TestAutomaticBackupsSurviveMistakesInARestart(t *testing.T) {
 		node.Start(t, flags...)
 		waitForBackup()
 		waitForStatus("no public key is configured")
+		for _, subject := range []string{"--all", "dev", "dev/default"} {
+			require.Contains(t, operate(t, node, usage, "backup create "+subject+" "+share), "add --encrypt-to")
+		}
+		operate(t, node, done, "backup create dev/default "+share+" --encrypt-to "+publicKey)
 		node.Stop(t)
 		for _, b := range succeeds(backup.List(t.Context(), backup.Dir(share)))(t) {
 			require.True(t, b.Err != nil || len(b.EncryptedTo) > 0, b.Folder)

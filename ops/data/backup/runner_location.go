@@ -18,7 +18,7 @@ import (
 
 // A node's flags and mounts can be wrong, so a Runner compares them with what the cluster knows about the location.
 //
-// A1: once automatic backups in a location are encrypted, no later one is written unencrypted.
+// A1: once automatic backups in a location are encrypted, no later backup is written there unencrypted.
 //
 // A2: a Runner writes only to a directory that has one of the cluster's recent backups, or a later one. Any other directory with
 // that path is probably the empty mount point of a share.
@@ -168,14 +168,22 @@ func (r *Runner) keys(ctx context.Context, record *internalv1.BackupLocationReco
 	return keys, err
 }
 
+// NeedsPublicKey reports whether a manual backup would be unencrypted beside encrypted automatic backups (A1).
+func (c *Copier) NeedsPublicKey(ctx context.Context) (bool, error) {
+	if len(c.Keys.To) > 0 {
+		return false, nil
+	}
+	return c.lastAutomaticIsEncrypted(ctx)
+}
+
 // lastAutomaticIsEncrypted reports whether the cluster's last automatic backup is encrypted. Older versions did not mark theirs. A
 // single encrypted backup after an unencrypted one then counts as manual.
 func (c *Copier) lastAutomaticIsEncrypted(ctx context.Context) (encrypted bool, err error) {
-	cluster, err := c.clusterID(ctx)
-	if err != nil {
+	folders, err := foldersByName(ctx, c.Place)
+	if err != nil || len(folders[clusterName]) == 0 {
 		return false, err
 	}
-	folders, err := foldersByName(ctx, c.Place)
+	cluster, err := c.clusterID(ctx)
 	if err != nil {
 		return false, err
 	}

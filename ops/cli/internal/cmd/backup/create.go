@@ -57,6 +57,13 @@ func (o *createOptions) run(ctx context.Context, client api.AdminClient, out *ou
 		return err
 	}
 	copier := newCopier(out.Env, client, place)
+	needsKey, err := copier.NeedsPublicKey(ctx)
+	if err != nil {
+		return err
+	}
+	if needsKey {
+		return exit.Usagef("the automatic backups in this location are encrypted: add --encrypt-to, or use another location for an unencrypted backup")
+	}
 	if o.all || !strings.Contains(args[0], "/") {
 		return createSet(ctx, out, copier, place, args[:len(args)-1], o.incremental)
 	}
