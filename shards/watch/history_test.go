@@ -29,11 +29,31 @@ func TestWatchThatStartsDuringASnapshotRestoreMissesNoChanges(t *testing.T) {
 			synctest.Wait()
 		}
 		c.create(spec)
-		require.Equal(t, []string{"1: created @0"}, c.next())
+		require.Equal(t, []string{"1: created @1"}, c.next())
 		require.Equal(t, []string{"1: a=unseen/2 @2"}, c.next())
 		s.put("a", "seen")
 		synctest.Wait()
 		require.Equal(t, []string{"1: a=seen/3 @3"}, c.next())
+	})
+}
+
+// In the same race, a watch of future changes must not receive changes from before it was created.
+func TestWatchThatStartsDuringASnapshotRestoreReceivesNoOldChanges(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newShard(t, watch.Config{})
+		s.put("a", "old")
+		c := newClient(t, s, watch.StreamConfig{})
+		s.afterRead = func() {
+			s.writeUnseen(s.putting("b", "unseen"))
+			s.recorder.Restored()
+			synctest.Wait()
+		}
+		c.create(keySpec("a"))
+		require.Equal(t, []string{"1: created @2"}, c.next())
+		s.put("a", "new")
+		synctest.Wait()
+		require.Equal(t, []string{"1: a=new/4 @4"}, c.next())
 	})
 }
 

@@ -24,6 +24,16 @@ type allProgress struct {
 	tries    int   // how often the request was restarted because a watch had already passed the revision
 }
 
+// lower records the revision that a feed or relay has reported. 0 means that its revision is unknown. The request then does not
+// wait for the events of its watches, so the notification must not have a revision.
+func (a *allProgress) lower(revision mvcc.Revision) {
+	if revision == 0 {
+		a.mixed = true
+	} else if a.revision == 0 || revision < a.revision {
+		a.revision = revision
+	}
+}
+
 // allTriesMax limits the restarts of a stream-wide progress notification, which a busy stream would
 // otherwise repeat forever.
 const allTriesMax = 3
@@ -138,9 +148,7 @@ func (s *Stream) askAll(f *feed, watches []*watcher) {
 	f.mark(func(matched mvcc.Revision) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if s.all.revision == 0 || matched < s.all.revision {
-			s.all.revision = matched
-		}
+		s.all.lower(matched)
 		for _, w := range watches {
 			if w.all != allAsked {
 				continue

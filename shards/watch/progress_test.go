@@ -162,3 +162,28 @@ func TestPeriodicProgressNotifications(t *testing.T) {
 		require.InDelta(t, 20, time.Since(began).Seconds(), 3)
 	})
 }
+
+// After a snapshot restore, the feed's revision is unknown, so a progress request cannot wait for the events of an existing watch. The
+// notification must then not report the revision that a newer watch has reached, or a client that resumes from it would lose events.
+func TestProgressAfterASnapshotRestoreDoesNotSkipEvents(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newShard(t, watch.Config{})
+		c := newClient(t, s, watch.StreamConfig{})
+		c.create(keySpec("a"))
+		c.next()
+
+		work := s.hub.DelayWorker(testNamespace)
+		s.writeUnseen(s.putting("a", "unseen"))
+		s.recorder.Restored()
+		c.ProgressAll()
+		s.put("b", "later")
+		c.create(keySpec("b"))
+		work()
+		require.Equal(t, []string{"2: created @3", "all: progress @0"}, c.next())
+		require.Equal(t, []string{"1: a=unseen/2 @3"}, c.next())
+
+		c.ProgressAll()
+		require.Equal(t, []string{"all: progress @3"}, c.next())
+	})
+}

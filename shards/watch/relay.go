@@ -252,11 +252,7 @@ func (r *Relay) notifyAll(revision mvcc.Revision) {
 		return
 	}
 	r.asked = false
-	if revision == 0 {
-		s.all.mixed = true
-	} else if s.all.revision == 0 || revision < s.all.revision {
-		s.all.revision = revision
-	}
+	s.all.lower(revision)
 	if s.all.left--; s.all.left == 0 {
 		s.finishAll()
 	}

@@ -166,7 +166,8 @@ func (s *Stream) Create(hub *Hub, owner Owner, spec Spec) error {
 // begin assigns the watch's ID and queues its Created response. A watch that starts after the newest revision goes live at once.
 // Any other watch starts by reading history.
 func (f *feed) begin(w *watcher, spec *Spec) error {
-	if err := f.know(); err != nil {
+	known, err := f.know()
+	if err != nil {
 		return err
 	}
 
@@ -184,6 +185,7 @@ func (f *feed) begin(w *watcher, spec *Spec) error {
 		return err
 	}
 
+	published = cmp.Or(published, known) // a snapshot restore may have reset the feed's revision meanwhile
 	if w.next.revision == 0 {
 		w.next.revision = published + 1
 	}
@@ -234,11 +236,11 @@ func (s *Stream) takeID(id int64, numbered bool) (int64, error) {
 // hasID reports whether a local or relayed watch uses the ID. The caller must hold mu.
 func (s *Stream) hasID(id int64) bool { return s.watches[id] != nil || s.relayed[id] != nil }
 
-// know reads the namespace's revision from the store if the feed does not know it yet.
-func (f *feed) know() error {
+// know returns the namespace's revision. It reads it from the store if the feed does not know it yet.
+func (f *feed) know() (mvcc.Revision, error) {
 	published, resets := f.newest()
 	if published != 0 {
-		return nil
+		return published, nil
 	}
 	var revision mvcc.Revision
 	err := f.hub.read(f.namespace, func(_ mvcc.Reader, state mvcc.State) error {
@@ -246,10 +248,10 @@ func (f *feed) know() error {
 		return nil
 	})
 	if err != nil {
-		return err
+		return 0, err
 	}
 	f.learn(revision, resets)
-	return nil
+	return revision, nil
 }
 
 // Refuse rejects a request to create a watch. It queues the error response behind the responses that are already queued.
