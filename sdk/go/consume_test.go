@@ -16,8 +16,8 @@ import (
 	flotilla "github.com/flotillakv/flotilla/sdk/go"
 )
 
-// reluctant is a server whose queue always has a message. It delays its response to each ack, except the last, until the next
-// receive arrives.
+// reluctant is a server whose queue always has a message. It responds to each ack, except the last, together with the next receive.
+// The client therefore never has two pending acks, which it could merge.
 type reluctant struct {
 	flotillav1connect.UnimplementedKVServiceHandler
 	last int
@@ -52,7 +52,7 @@ func (r *reluctant) Pipeline(_ context.Context, stream *connect.BidiStream[floti
 				return err
 			}
 			held = append(held, &flotillav1.OperationResult{Id: op.GetId(), Result: &flotillav1.OperationResult_Call{Call: packed}})
-			if asked <= settled && settled < r.last {
+			if asked != settled+1 && settled < r.last {
 				continue
 			}
 			if err := stream.Send(&flotillav1.PipelineResponse{Results: held}); err != nil {
