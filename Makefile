@@ -43,7 +43,7 @@ RELEASED := 1871503 a75e774 d332e564 7fe61c4a b1fd5db8 06d10d90
 LAST_RELEASE := bin/released/$(lastword $(RELEASED))/flotilla
 # The stages of `make chaos` and `make release-check`.
 CHAOS_STAGES := chaos-clusters chaos-etcd chaos-processes chaos-links chaos-disk chaos-availability chaos-operations test-upgrade
-RELEASE_STAGES := cross-compile test-openapi test-terraform test-minio test-pydantic test-python-hosts test-runtimes test-applications test-console endure-python \
+RELEASE_STAGES := test-integration test-race cross-compile test-openapi test-terraform test-minio test-pydantic test-python-hosts test-runtimes test-applications test-console endure-python \
 	test-determinism $(CHAOS_STAGES) soak test-chart test-control-plane test-release
 # The first release of the Terraform provider. Tests upgrade from it, and use it to send values that later releases reject in the plan.
 FIRST_PROVIDER := bin/released/7fe61c4a/terraform-plugins
@@ -72,6 +72,8 @@ SLOWEST := ./sdk/go ./gateway ./gateway/pipeline/peer ./gateway/protocols/etcd .
 	./shards/host ./gateway/pipeline/meter ./shards/store ./shards/procedures/config/document ./tests/model
 # The slowest system tests. They would nearly double the duration of `make test`, so `make test-system` runs them.
 SYSTEM := ./tests/e2e ./tests/chaos ./tests/linear ./tests/isolation
+# The packages whose integration tests `make test-manual` runs.
+MANUAL := ./tests/tidy ./tests/docs
 # The packages that `make test-race` covers, and the cluster tests through which it covers a whole node.
 CONCURRENT := ./internal/... ./gateway/outbound/egress ./gateway/outbound/webhook ./ops/node/proxyprotocol ./placement/catalog/... ./gateway/protocols/etcd ./gateway/pipeline/internal/gather ./gateway/pipeline/intercept ./gateway/pipeline/meter ./gateway/pipeline/route ./gateway/pipeline/unread ./gateway/pipeline/watching \
 	./gateway/pipeline/peer ./gateway/pipeline/shared ./placement ./sdk/go ./shards/host/... ./shards/raft/raftlog ./shards/store/... ./shards/raft/transport ./shards/turns ./shards/watch
@@ -196,13 +198,21 @@ test: ## Test the Go packages and the three SDKs, except for the packages of tes
 	@$(MAKE) --no-print-directory -j3 faults-program $(TS_MODULES) python-modules
 	@$(IN_MEMORY) MAKE='$(MAKE)' tests/run.sh test-go+test-ts+test-python
 
-.PHONY: test-integration
-test-integration: $(BUF) $(SSO_MODULES) $(TS_MODULES) $(GOTESTSUM) browser wheel-modules program ## Test with third-party software: a browser, Prometheus, proxies, etcd, the cloud SDKs and packaging tools
+.PHONY: third-party-programs
+third-party-programs:
 	@$(call need,promtool,prometheus)
 	@$(call need,nginx,nginx-light)
 	@$(call need,haproxy,haproxy)
 	@$(call need,dig,bind9-dnsutils)
 	@$(call need,curl,curl)
+
+# These tests run alone. They start many clusters, whose nodes give up joining if compilers use up the CPUs and the disk.
+.PHONY: test-manual
+test-manual: $(BUF) $(TS_MODULES) $(GOTESTSUM) third-party-programs wheel-modules program ## Run the commands in the manual, and check that the generated code is up to date
+	@$(IN_MEMORY) $(TEST_BUILD) $(INTEGRATION_ENV) $(GO_TEST) -p 1 -count=1 -run '^TestIntegration' $(MANUAL)
+
+.PHONY: test-integration
+test-integration: $(BUF) $(SSO_MODULES) $(TS_MODULES) $(GOTESTSUM) browser third-party-programs wheel-modules program ## Test with third-party software: a browser, Prometheus, proxies, etcd, the cloud SDKs and packaging tools
 	@$(call need-modules,botocore,python3-botocore)
 	npm ci --prefix tests/sqs --no-audit --no-fund
 	@MAKE='$(MAKE)' tests/run.sh test-programs+test-modules test-browser+test-wheel
@@ -232,7 +242,7 @@ test-system-packages: $(GOTESTSUM) faults-program $(LAST_RELEASE)
 .PHONY: test-programs
 test-programs: $(SSO_MODULES) $(BUF) $(GOTESTSUM) program
 	@$(TEST_BUILD) $(INTEGRATION_ENV) $(GO_TEST) -count=1 -run '^TestIntegration' \
-		$$(for dir in $(TESTED); do grep -q '^func TestIntegration' "$$dir"/*_test.go && echo "$$dir"; done)
+		$$(for dir in $(TESTED); do grep -q '^func TestIntegration' "$$dir"/*_test.go && echo "$$dir"; done | grep -v $(MANUAL:.%=-e '%$$'))
 
 .PHONY: test-modules
 test-modules: $(GOTESTSUM) program
@@ -539,10 +549,19 @@ picture-demo: ## Record flotilla demo to docs/pictures/demo.svg; takes a minute
 	mkdir -p docs/pictures
 	$(GO) run ./ops/generate/recorddemo docs/pictures/demo.svg
 
-.PHONY: bench-clients
-bench-clients: $(TS_MODULES) ## Benchmark each SDK, each protocol and the CLI against the clients of etcd and Redis; CASES selects cases by a regular expression
+.PHONY: bench-peers
+bench-peers: $(TS_MODULES)
 	@$(call need,redis-server,redis-server)
 	@$(call need,etcdctl,etcd-client)
 	@$(call need-modules,httpx etcd3 redis hiredis,python3-httpx python3-etcd3 python3-redis python3-hiredis)
 	cd $(TS) && npm run build && npm ci --prefix bench --no-audit --no-fund
+
+.PHONY: bench-clients
+bench-clients: bench-peers ## Benchmark each SDK, each protocol and the CLI against the clients of etcd and Redis; CASES selects cases by a regular expression
 	cd tests/bench && $(GO) run . -workloads none -python $(PYTHON) -clients '$(or $(CASES),.)' -slice 300ms -warm-up 200ms $(BENCH_FLAGS)
+
+.PHONY: bench-figures
+bench-figures: bench-peers release-binary ## Measure all figures of the performance page with a release build, or those that match FIGURES; takes over an hour
+	$(GO) -C tests/bench build -o $(CURDIR)/bin/figures/bench .
+	$(GO) -C tests/bench build -o $(CURDIR)/bin/figures/etcd go.etcd.io/etcd/server/v3
+	PYTHON=$(PYTHON) FIGURES='$(FIGURES)' tests/bench/figures.sh $(CURDIR)/bin/release-binary/flotilla $(CURDIR)/bin/figures

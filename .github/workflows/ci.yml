@@ -28,6 +28,7 @@ jobs:
           - lint-workflows
           - test
           - test-system
+          - test-manual
           - test-integration
           - test-race
     steps:

@@ -1,5 +1,5 @@
-// Package integration marks the tests that make test leaves to make test-integration, because they need third-party
-// programs or modules that take minutes to build.
+// Package integration marks the tests that make test leaves to make test-integration and make test-manual, because they need
+// third-party programs or modules that take minutes to build.
 package integration
 
 import (
@@ -19,7 +19,7 @@ func Test(t *testing.T) {
 	t.Helper()
 	require.True(t, strings.HasPrefix(t.Name(), "TestIntegration"), "make test-integration selects tests by the prefix TestIntegration")
 	if !Enabled() {
-		t.Skip("make test-integration runs it")
+		t.Skip("make test-integration or make test-manual runs it")
 	}
 }
 
