@@ -91,7 +91,7 @@ func requireSkipped(t *testing.T, ns *flotilla.Namespace, name string, seen issu
 	}
 }
 
-// TestClusterIsRecoveredFromItsLastNode follows the steps of "Losing the quorum" in docs/operate/troubleshooting.md, and then
+// TestClusterIsRecoveredFromItsLastNode follows the steps of "Quorum loss" in docs/operate/troubleshooting.md, and then
 // restarts the lost nodes with their old disks.
 func TestClusterIsRecoveredFromItsLastNode(t *testing.T) {
 	inprocess.Test(t, func(t *testing.T) {
