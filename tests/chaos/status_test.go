@@ -96,7 +96,7 @@ func TestEveryDocumentedFaultHasAStatusTestCase(t *testing.T) {
 	page, err := os.ReadFile("../../docs/start/guarantees.md")
 	require.NoError(t, err)
 	_, table, _ := strings.Cut(string(page), "| Fault |")
-	table, _, _ = strings.Cut(table, "\n\n")
+	table, _, _ = strings.Cut(strings.TrimSpace(table), "\n\n")
 	var documented, tested []string
 	for _, line := range strings.Split(table, "\n")[2:] {
 		documented = append(documented, strings.TrimSpace(strings.Split(line, "|")[1]))
