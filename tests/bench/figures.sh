@@ -38,7 +38,7 @@ measure plots 1 -plots $plots -rounds 3 -slice 1s
 measure ten-million-keys 1 -keys 10000000 -callers 1024 -workloads put,get -rounds 3 -slice 5s
 measure discovery 2 -watchers 1000
 measure worst-cases 2 -worst-cases due,lease,prefix,rewrite
-measure tenants 2 -fleet 100000 -nodes 3 -value-bytes 64 -memory-limit 4GB
+measure tenants 2 -tenants 100000
 measure idle 2 -idle 20s -nodes 3
 measure push 2 -push rate,triggers
 measure regions 2 -regions 2s
