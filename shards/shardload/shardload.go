@@ -2,8 +2,8 @@
 // namespaces, and placement uses it to find hot shards, so both rank namespaces in the same way.
 package shardload
 
-// A shard can serve about this much per second of one kind of traffic. The figures are fitted to the benchmarks by value size in
-// docs/reference/performance.md.
+// A shard can serve about this much per second of one kind of traffic. The figures are fitted to the benchmarks by value size of
+// `make bench-plots`, on two fast cores.
 const (
 	writesMax       = 70_000
 	writtenBytesMax = 150e6
