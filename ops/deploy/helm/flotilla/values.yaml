@@ -27,7 +27,7 @@ persistence:
   # What happens to the volumes of pods that a scale-down removes: Retain or Delete. An uninstall keeps all volumes.
   whenScaled: Retain
 
-# A node takes a quarter of its memory limit as cache, and up to 1.5 GiB for callers that read slowly. Below 4Gi, those
+# A node takes an eighth of its memory limit as cache, and up to 1.5 GiB for callers that read slowly. Below 4Gi, those
 # buffers shrink: see docs/operate/sizing.md.
 # There is no CPU limit, because a throttled leader delays all its shards.
 resources:

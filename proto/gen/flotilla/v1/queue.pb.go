@@ -734,7 +734,7 @@ type Message struct {
 	// The message group ID.
 	Group string `protobuf:"bytes,5,opt,name=group,proto3" json:"group,omitempty"`
 	// Identifies this delivery in AckMessages, NackMessages and ExtendMessages. It becomes stale when
-	// the message is redelivered.
+	// the visibility timeout expires.
 	Receipt string `protobuf:"bytes,6,opt,name=receipt,proto3" json:"receipt,omitempty"`
 	// The delivery count, starting at 1.
 	Deliveries uint32 `protobuf:"varint,7,opt,name=deliveries,proto3" json:"deliveries,omitempty"`

@@ -264,7 +264,7 @@ func (o *nodeOptions) bind(f *pflag.FlagSet, c *node.Config, level slog.Level) {
 	f.StringVar(&c.RootKeyFile, "root-key-file", "", "`file` outside the data directory with the keys that encrypt the master keys, one per line; use the same keys on all nodes (default none)")
 	f.StringVar(&c.LostRootKey, "lost-root-key", "", "start without the root key with this `ID`; once all nodes do, the master keys are replaced: see 'flotilla master-key'")
 	f.StringVar(&c.CredentialsDir, "credentials-dir", "", "`directory` for a new cluster's first credentials, such as operator.token (default: the data directory)")
-	f.Int64Var(&c.Store.CacheBytes, "cache-bytes", 0, "size of the store's cache; 0 means a quarter of the available memory")
+	f.Int64Var(&c.Store.CacheBytes, "cache-bytes", 0, "size of the store's cache; 0 means an eighth of the available memory (a quarter in builds with cgo)")
 	f.Uint64Var(&o.reserve, "disk-reserve-bytes", 0, "reject writes when free disk space falls below this; 0 means 512 MiB")
 	o.logLevel = level
 	f.Var(cmdline.Value("level", level.String(), o.setLogLevel), "log-level", "minimum log `level`: debug, info, warn or error")

@@ -458,8 +458,8 @@ export const JobStateSchema: GenEnum<JobState> = /*@__PURE__*/
  * with QueueSettings.job_retention. Its ID is the message ID, which stays the same through retries,
  * dead-lettering and redrive. Use QueueService to cancel, reschedule or redrive a job.
  *
- * A namespace keeps up to 100,000 finished jobs, and up to 32 MiB of them. Beyond that, the oldest
- * are deleted first. Finished jobs do not count toward storage quotas.
+ * A namespace keeps up to 100,000 finished jobs, and up to 32 MiB of them. Beyond that, the queue that
+ * uses the most loses its oldest jobs. Finished jobs do not count toward storage quotas.
  *
  * @generated from service flotilla.v1.JobService
  */

@@ -454,7 +454,7 @@ export type Message = Message$1<"flotilla.v1.Message"> & {
 
   /**
    * Identifies this delivery in AckMessages, NackMessages and ExtendMessages. It becomes stale when
-   * the message is redelivered.
+   * the visibility timeout expires.
    *
    * @generated from field: string receipt = 6;
    */
