@@ -35,6 +35,8 @@ func Reword(message string) string {
 				"another consumer may process it again; increase the visibility timeout, or extend it while processing",
 		},
 		{": use less, or ask the operator for a higher limit", ": reduce usage, or ask the operator for a higher limit"},
+		// The operator cannot raise most size limits.
+		{": split it, or have the operator raise the limit", ": make the request smaller, or split it into several"},
 		{
 			"for something that the lease has: use another key, or a lease of your own",
 			"for something attached to the lease: use another API key, or your own lease",

@@ -76,7 +76,7 @@ var table = []row{
 		match: matchCode(connect.CodeResourceExhausted),
 		code:  connect.CodeInvalidArgument, status: http.StatusRequestEntityTooLarge,
 		reason: flotillav1.Reason_REASON_TOO_LARGE,
-		advice: "split it, or have the operator raise the limit",
+		advice: "make the request smaller, or split it into several",
 	},
 	{
 		match: matchCode(connect.CodeUnimplemented),

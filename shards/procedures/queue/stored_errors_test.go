@@ -39,7 +39,7 @@ func TestStoredErrorsNeverChange(t *testing.T) {
 	acked := do[*flotillav1.AckMessagesResponse](n, &flotillav1.AckMessagesRequest{Queue: "q", Receipts: []string{"?"}})
 	// The texts that match this pattern are shown to clients exactly as they are stored. Every other text must have a replacement
 	// in refusal.Reword.
-	plain := regexp.MustCompile(`must (have names|be 0|be within|be set with unique_until)|grant a new lease|split it`)
+	plain := regexp.MustCompile(`must (have names|be 0|be within|be set with unique_until)|grant a new lease`)
 	for _, test := range []struct{ got, want string }{
 		{send(n, &message{Attributes: map[string]string{"": ""}}), "attributes: must have names of 1 to 128 bytes"},
 		{send(n, &message{Attributes: many}), "33 is more than the limit message_attributes_max of 32: put some of them into the body"},
