@@ -64,6 +64,7 @@ func errorsPage(t *testing.T) string {
 	page.WriteString(`# Errors
 
 An API error has a status code, a message and an ` + "`ErrorInfo`" + ` with a reason. Test the reason in your code, because messages can change.
+In JSON, each reason has the prefix ` + "`REASON_`" + `.
 The metadata holds details, and ` + "`retry_after`" + ` is the earliest time for a retry. The SDKs [retry temporary errors](../start/guarantees.md#retries) automatically.
 
 | Reason | Meaning |

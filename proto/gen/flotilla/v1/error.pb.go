@@ -62,7 +62,8 @@ const (
 	Reason_REASON_LEASE_NOT_FOUND Reason = 15
 	// The fencing token does not belong to a current holder of the lock or partition.
 	Reason_REASON_FENCING_TOKEN_STALE Reason = 16
-	// The shard currently has no leader. Nothing was applied. Metadata: leader.
+	// The shard currently has no leader, or the namespace is quarantined. Nothing was applied.
+	// Metadata: leader, quarantined.
 	Reason_REASON_NOT_LEADER Reason = 17
 	// The namespace is moving, or the request used an outdated route. Nothing was applied.
 	Reason_REASON_SHARD_MOVING Reason = 18
@@ -74,7 +75,8 @@ const (
 	// The tenant has reached a rate limit or quota. Metadata: limit (its name), value (the allowed
 	// amount).
 	Reason_REASON_QUOTA_EXCEEDED Reason = 21
-	// The node's disk is nearly full, so the node rejects writes until space is freed.
+	// The node's disk is nearly full, or the tenant has used its share of the disk. Writes are
+	// rejected until space is freed.
 	Reason_REASON_DISK_FULL Reason = 22
 	// The write may or may not have been applied. Retry it only with the same request ID. Metadata:
 	// forgotten, if the shard no longer knows the request ID, so that a retry cannot help.
@@ -90,8 +92,8 @@ const (
 	Reason_REASON_UNIMPLEMENTED Reason = 27
 	// The tenant has no API key with this ID.
 	Reason_REASON_API_KEY_NOT_FOUND Reason = 28
-	// The tenant's last administrative API key cannot be revoked, because nobody could create a new
-	// key.
+	// The tenant's last administrative API key cannot be revoked or given limits, because nobody
+	// could then create a new key.
 	Reason_REASON_LAST_API_KEY Reason = 29
 	// A lease with this ID already exists.
 	Reason_REASON_LEASE_EXISTS Reason = 30

@@ -221,7 +221,8 @@ export enum Reason {
   FENCING_TOKEN_STALE = 16,
 
   /**
-   * The shard currently has no leader. Nothing was applied. Metadata: leader.
+   * The shard currently has no leader, or the namespace is quarantined. Nothing was applied.
+   * Metadata: leader, quarantined.
    *
    * @generated from enum value: REASON_NOT_LEADER = 17;
    */
@@ -258,7 +259,8 @@ export enum Reason {
   QUOTA_EXCEEDED = 21,
 
   /**
-   * The node's disk is nearly full, so the node rejects writes until space is freed.
+   * The node's disk is nearly full, or the tenant has used its share of the disk. Writes are
+   * rejected until space is freed.
    *
    * @generated from enum value: REASON_DISK_FULL = 22;
    */
@@ -309,8 +311,8 @@ export enum Reason {
   API_KEY_NOT_FOUND = 28,
 
   /**
-   * The tenant's last administrative API key cannot be revoked, because nobody could create a new
-   * key.
+   * The tenant's last administrative API key cannot be revoked or given limits, because nobody
+   * could then create a new key.
    *
    * @generated from enum value: REASON_LAST_API_KEY = 29;
    */
