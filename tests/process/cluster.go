@@ -268,17 +268,47 @@ func (c *Cluster) Status(node int) *ClusterStatus {
 }
 
 // WaitReplicated waits until a node reports that every shard has the given number of voters, all on active nodes.
+// The time limit restarts whenever new replicas have gained on their leaders, because the time to replay a log depends on the machine's load.
 func (c *Cluster) WaitReplicated(t *testing.T, node, voters int, within time.Duration) {
 	t.Helper()
-	deadline := time.Now().Add(within)
+	deadline, measured, lag := time.Now().Add(within), time.Now(), uint64(0)
 	for {
 		status := c.Status(node)
 		if status != nil && status.Replicated(voters) {
 			return
 		}
-		require.True(t, time.Now().Before(deadline), "the cluster is not replicated: %+v", status)
+		if time.Since(measured) > within/4 {
+			before := lag
+			if lag, measured = c.lagOfNewReplicas(), time.Now(); lag < before {
+				deadline = measured.Add(within)
+			}
+		}
+		require.True(t, time.Now().Before(deadline), "the cluster is not replicated, and new replicas are %d entries behind: %+v", lag, status)
 		<-time.After(20 * time.Millisecond)
 	}
+}
+
+// lagOfNewReplicas returns the total number of entries that the replicas that are catching up have yet to apply.
+func (c *Cluster) lagOfNewReplicas() (lag uint64) {
+	newest, catchingUp := map[uint64]uint64{}, map[uint64][]uint64{} // applied indexes by shard
+	for node := range c.Nodes {
+		status := c.Status(node)
+		if status == nil {
+			continue
+		}
+		for _, local := range status.Shards {
+			newest[local.Shard] = max(newest[local.Shard], local.Applied)
+			if status.replicaState(local.Shard, local.Replica) == "catching_up" {
+				catchingUp[local.Shard] = append(catchingUp[local.Shard], local.Applied)
+			}
+		}
+	}
+	for shard, indexes := range catchingUp {
+		for _, applied := range indexes {
+			lag += newest[shard] - applied
+		}
+	}
+	return lag
 }
 
 // LogOutputs logs what each node printed since its last start.
@@ -313,6 +343,18 @@ func (s *ClusterStatus) ReplicasOf(shard uint64) map[uint64]string {
 		}
 	}
 	return nodes
+}
+
+// replicaState returns the state of a replica in its shard's placement, or "" if it is not listed.
+func (s *ClusterStatus) replicaState(shard, replica uint64) string {
+	for _, placed := range s.Placements {
+		for _, r := range placed.Replicas {
+			if placed.Shard == shard && r.Replica == replica {
+				return r.State
+			}
+		}
+	}
+	return ""
 }
 
 // Replicated reports whether every shard has the given number of voters, all on active nodes, and no other replicas.
