@@ -20,44 +20,50 @@ import (
 // the new history.
 func TestPlantedStaleReadBugIsFound(t *testing.T) {
 	t.Parallel()
-	// A linearizability check that times out on a busy machine is inconclusive, so the test runs another round instead.
 	const (
 		checkedMax, uncheckedMax = 5, 10
 		checkTimeout             = 30 * time.Second
-		giveUp                   = 6 * time.Minute
 	)
 	seed := process.Seed(t)
 	c, network := startCluster(t)
-	requireLinearizable(t, roundWithNodeCutOff(t, c, network, seed, 0))
+	rounds, unchecked := 0, 0
+	// On a busy machine, so many calls time out that the check does not finish. Such a round is inconclusive, so the next one
+	// gives its calls more time.
+	conclusiveRound := func() (porcupine.CheckResult, []porcupine.Operation) {
+		for ; ; unchecked++ {
+			require.Less(t, unchecked, uncheckedMax, "too many rounds were not checked in time")
+			history := roundWithNodeCutOff(t, c, network, seed, rounds, 500*time.Millisecond<<min(unchecked, 3))
+			rounds++
+			result := porcupine.CheckOperationsTimeout(verify.KeysModel(), history, checkTimeout)
+			t.Logf("round %d has %d calls: %s", rounds, len(history), result)
+			if result != porcupine.Unknown {
+				return result, history
+			}
+		}
+	}
+	if result, history := conclusiveRound(); result != porcupine.Ok {
+		requireLinearizable(t, history) // fails, and saves a visualization
+	}
 	for node := range nodes {
 		c.SetFaults(t, node, process.Faults{StaleReads: true})
 	}
-	checked, unchecked := 0, 0
-	for began := time.Now(); checked < checkedMax && unchecked < uncheckedMax && time.Since(began) < giveUp; {
-		history := roundWithNodeCutOff(t, c, network, seed, 1+checked+unchecked)
-		result := porcupine.CheckOperationsTimeout(verify.KeysModel(), history, checkTimeout)
-		t.Logf("%d calls with stale reads: %s", len(history), result)
-		switch result {
-		case porcupine.Illegal:
+	for range checkedMax {
+		if result, _ := conclusiveRound(); result == porcupine.Illegal {
 			return
-		case porcupine.Unknown:
-			unchecked++
-		case porcupine.Ok:
-			checked++
 		}
 	}
-	require.FailNow(t, "stale reads were not noticed", "%d rounds were found right, %d were not checked in time", checked, unchecked)
+	require.FailNow(t, "stale reads were not noticed")
 }
 
 // roundWithNodeCutOff calls all nodes while a follower is partitioned, and returns the history. Each round uses its own keys.
-func roundWithNodeCutOff(t *testing.T, c *process.Cluster, network *faultnet.Network, seed uint64, round int) []porcupine.Operation {
+func roundWithNodeCutOff(t *testing.T, c *process.Cluster, network *faultnet.Network, seed uint64, round int, timeout time.Duration) []porcupine.Operation {
 	t.Helper()
 	leader := c.WaitLeader(t, tenantShard, recoverMax)
 	w := &verify.Workload{
 		Ports: clusterPorts(t, c), Seed: seed + uint64(round), Callers: 18, Readers: 9, Calls: math.MaxInt64,
 		// The pause between calls limits the number of writes with unknown outcomes, because many such writes make the linearizability
 		// check slow.
-		Rest: 5 * time.Millisecond, Timeout: 500 * time.Millisecond, Start: time.Now(),
+		Rest: 5 * time.Millisecond, Timeout: timeout, Start: time.Now(),
 	}
 	w.Epoch.Store(int64(round))
 	callers := begin(t, w)
@@ -74,8 +80,10 @@ func roundWithNodeCutOff(t *testing.T, c *process.Cluster, network *faultnet.Net
 // The answered function waits until a workload has made the given number of additional calls.
 func answered(t *testing.T, w *running, calls int64) {
 	t.Helper()
-	upTo := w.Made.Load() + calls
-	require.Eventually(t, func() bool { return w.Made.Load() >= upTo }, time.Minute, time.Millisecond)
+	made := w.Made.Load()
+	for upTo := made + calls; made < upTo; made = w.Made.Load() { // keep waiting as long as the workload makes progress
+		require.Eventually(t, func() bool { return w.Made.Load() > made }, time.Minute, time.Millisecond)
+	}
 }
 
 // TestPlantedFencingBugIsFound makes a node ignore fencing tokens, so former lock holders and leaders can still write. The checker
