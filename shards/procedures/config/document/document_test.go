@@ -57,6 +57,7 @@ func TestParse(t *testing.T) {
 		{kind: document.TOML, text: "\ufeff# nothing yet\r\n", err: "is empty"},
 		{kind: "text/plain", text: ""},
 		{kind: document.YAML, text: "a:\n  b: 99999999999999999999", err: "line 2: 99999999999999999999 has more than 64 bits"},
+		{kind: document.YAML, text: "a: 18446744073709551616", err: "has more than 64 bits"},
 		{kind: document.YAML, text: "a: -9223372036854775809", err: "has more than 64 bits"},
 		{kind: document.YAML, text: "a: !!binary aGk=", err: "line 1: has the tag !!binary"},
 		{kind: document.YAML, text: "a: [!Ref b]", err: "has the tag !Ref"},

@@ -216,7 +216,8 @@ func checkValue(node *yaml.Node) error {
 		if !ok {
 			return nil
 		}
-		if near, _ := new(big.Float).SetInt(whole).Float64(); new(big.Float).SetFloat64(near).Cmp(new(big.Float).SetInt(whole)) == 0 && !math.IsInf(near, 0) {
+		// JSON gets the shortest digits that identify the float, which can differ even if the float is exact, as with 2^64.
+		if near, _ := whole.Float64(); strconv.FormatFloat(near, 'f', -1, 64) == whole.String() {
 			return nil
 		}
 		return fmt.Errorf("line %d: %.50s has more than 64 bits, and would lose precision: put it in quotes", node.Line, node.Value)
