@@ -113,7 +113,7 @@ const (
 	ErrConfigNotFound = reason(flotillav1.Reason_REASON_CONFIG_NOT_FOUND)
 	// ErrVersionMismatch means that the document or queue was changed concurrently.
 	ErrVersionMismatch = reason(flotillav1.Reason_REASON_VERSION_MISMATCH)
-	// ErrRolloutDiffers means that the request does not name the version being rolled out.
+	// ErrRolloutDiffers means that the request does not match the active rollout.
 	ErrRolloutDiffers = reason(flotillav1.Reason_REASON_ROLLOUT_DIFFERS)
 	// ErrWorkGroupNotFound means that the work group does not exist.
 	ErrWorkGroupNotFound = reason(flotillav1.Reason_REASON_WORK_GROUP_NOT_FOUND)

@@ -136,7 +136,7 @@ const (
 	Reason_REASON_CONFIG_NOT_FOUND Reason = 48
 	// The version of the document, queue or setting is not the expected one. Metadata: version.
 	Reason_REASON_VERSION_MISMATCH Reason = 49
-	// The request does not name the version that is currently being rolled out. Metadata: version.
+	// The version or the if_rollout of the request differs from the active rollout. Metadata: version.
 	Reason_REASON_ROLLOUT_DIFFERS Reason = 50
 	// There is no work group with this name.
 	Reason_REASON_WORK_GROUP_NOT_FOUND Reason = 51

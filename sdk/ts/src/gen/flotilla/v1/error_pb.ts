@@ -455,7 +455,7 @@ export enum Reason {
   VERSION_MISMATCH = 49,
 
   /**
-   * The request does not name the version that is currently being rolled out. Metadata: version.
+   * The version or the if_rollout of the request differs from the active rollout. Metadata: version.
    *
    * @generated from enum value: REASON_ROLLOUT_DIFFERS = 50;
    */
