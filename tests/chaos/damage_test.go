@@ -200,6 +200,7 @@ func TestIntactReplicaKeepsACopyOfWritesThatTheClusterLost(t *testing.T) {
 				require.Eventually(t, func() bool { // the node sets the replica aside, and then looks up the names of its namespaces
 					return strings.Contains(c.Home.Run(t, "recover", "--data-dir", intact.DataDir, "--export", exported).Stdout, live)
 				}, 2*replicatedMax, 200*time.Millisecond)
+				awaitPage(t, c, 0, "/metrics", "flotilla_set_aside_replicas") // the node may still be starting
 				require.Regexp(t, "flotilla_set_aside_replicas [12]", opsPage(c, 0, "/metrics"), "the system shard may have lost writes too")
 				restored := c.Operate(t, 2, "backup", "restore", exported, c.Info.Tenant+"/recovered", "--from", live)
 				require.Zero(t, restored.Code, restored.Stderr)
