@@ -166,10 +166,13 @@ func TestStartFromCopiesInvalidatesTokensAndReceipts(t *testing.T) {
 
 func TestRestoringAllNodesInvalidatesTokensAndReceipts(t *testing.T) {
 	t.Parallel()
-	for name, it := range map[string]struct{ snapshots, staggered bool }{
+	for name, it := range map[string]struct{ snapshots, staggered, twins bool }{
 		"snapshots of the same age":   {snapshots: true},
 		"copies of different ages":    {staggered: true},
 		"snapshots of different ages": {snapshots: true, staggered: true},
+		// The first two copies have the same age, so neither can tell that the other is outdated.
+		"two old copies and a new one":    {staggered: true, twins: true},
+		"two old snapshots and a new one": {snapshots: true, staggered: true, twins: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inprocess.Test(t, func(t *testing.T) {
@@ -182,6 +185,9 @@ func TestRestoringAllNodesInvalidatesTokensAndReceipts(t *testing.T) {
 				c.WaitCaughtUp(t, tenantShard, outageMax)
 				killTogether(t, c.Nodes)
 				var saved []func()
+				if it.twins {
+					saved = append(saved, save(t, c.Nodes[1]))
+				}
 				for i, node := range c.Nodes {
 					if it.staggered && i > 0 { // each copy knows of a start that the earlier copies lack
 						startTogether(t, c.Nodes)
@@ -191,7 +197,9 @@ func TestRestoringAllNodesInvalidatesTokensAndReceipts(t *testing.T) {
 						c.WaitCaughtUp(t, tenantShard, outageMax)
 						killTogether(t, c.Nodes)
 					}
-					saved = append(saved, save(t, node))
+					if !it.twins || i != 1 {
+						saved = append(saved, save(t, node))
+					}
 				}
 				startTogether(t, c.Nodes)
 				require.NoError(t, lock.Release(t.Context()))

@@ -83,6 +83,22 @@ func (b *ballot) hasIntactQuorum() bool {
 	return intact >= b.quorum()
 }
 
+// copiesCouldExcludeAbsent reports whether the reachable voters could form a quorum without an absent one, but only with the help of copies.
+func (b *ballot) copiesCouldExcludeAbsent() bool {
+	originals, eligible := 0, 0
+	for _, voter := range b.voters {
+		memory, reachable := b.memory[voter]
+		if !reachable || memory == internalv1.Memory_MEMORY_OLDER || memory == internalv1.Memory_MEMORY_REPLACED {
+			continue
+		}
+		eligible++
+		if memory == internalv1.Memory_MEMORY_UNSPECIFIED {
+			originals++
+		}
+	}
+	return len(b.absent()) > 0 && eligible >= b.quorum() && originals < b.quorum()
+}
+
 // absent returns the unreachable voters.
 func (b *ballot) absent() []string {
 	return slices.DeleteFunc(slices.Clone(b.voters), func(voter string) bool {

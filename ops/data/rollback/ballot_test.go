@@ -105,3 +105,22 @@ func TestNoMoreOutdatedReplicasMayVoteThanAreNeededForAQuorum(t *testing.T) {
 		}
 	}
 }
+
+func TestCopiesWaitOnlyIfTheyCouldExcludeAnAbsentVoter(t *testing.T) {
+	t.Parallel()
+	for name, it := range map[string]struct {
+		voters []internalv1.Memory
+		want   bool
+	}{
+		"two copies":                        {[]internalv1.Memory{copied, copied, absent}, true},
+		"the other copy waits too":          {[]internalv1.Memory{copied, unsure, absent}, true},
+		"a copy completes the quorum":       {[]internalv1.Memory{copied, whole, absent}, true},
+		"all have responded":                {[]internalv1.Memory{copied, unsure, copied}, false},
+		"the older copy has a grace period": {[]internalv1.Memory{copied, older, absent}, false},
+		"the originals are a quorum":        {[]internalv1.Memory{copied, whole, whole, whole, absent}, false},
+		"the only voter":                    {[]internalv1.Memory{copied}, false},
+	} {
+		b := ballotOf(it.voters...)
+		require.Equal(t, it.want, b.copiesCouldExcludeAbsent(), name)
+	}
+}

@@ -93,6 +93,8 @@ const (
 var (
 	errUnconfirmed = errors.New("no other node that knows this one is reachable, so its replicas cannot vote, because this data directory may be an older copy: start the other nodes; if they are permanently lost, start this node with --accept-older-copy")
 	errOlderCopy   = errors.New("this data directory is an older copy, and its replicas are waiting for other nodes: start them; if they are permanently lost, and you accept losing the writes since the copy, start this node with --accept-older-copy")
+
+	errOthersStarting = errors.New("this data directory is a copy, and its replicas wait up to 20 seconds for the other nodes, which may have newer data: start them")
 )
 
 // New creates a Check.
@@ -205,19 +207,43 @@ func (c *Check) Resolve(found []*internalv1.HelloResponse) error {
 	switch {
 	case rolledBack:
 		return c.resolveOlderCopy(responses)
+	case known && c.awaitsNewerCopy(replicas, responses):
+		c.markUnsure(replicas)
+		return errOthersStarting
 	case known, !others, recorded == nil, c.cfg.Standalone, c.forced.Load(): // a node without a record joins as a new one
 		c.admit(replicas, responses)
 		return nil
 	default:
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		c.memory = make(map[shards.ShardID]internalv1.Memory)
-		for _, r := range replicas {
-			c.memory[r.Shard] = internalv1.Memory_MEMORY_UNSURE
-		}
-		c.isolate(c.memory)
+		c.markUnsure(replicas)
 		return errUnconfirmed
 	}
+}
+
+// awaitsNewerCopy reports whether this directory is a copy that must give an absent voter time to start (M1).
+func (c *Check) awaitsNewerCopy(replicas []datadir.Replica, responses map[string]*internalv1.HelloResponse) bool {
+	if !c.isCopy() || c.forced.Load() || time.Since(c.asking) > startGracePeriod {
+		return false
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.ContainsFunc(replicas, func(r datadir.Replica) bool {
+		b := c.ballot(r.Shard, responses)
+		// Only a response has the boot IDs that a voter knows, so a voter that has merely called this node is still absent.
+		maps.DeleteFunc(b.memory, func(node string, _ internalv1.Memory) bool { return responses[node] == nil })
+		b.memory[c.id()] = internalv1.Memory_MEMORY_COPIED
+		return b.copiesCouldExcludeAbsent()
+	})
+}
+
+// markUnsure isolates the replicas until more is known.
+func (c *Check) markUnsure(replicas []datadir.Replica) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.memory = make(map[shards.ShardID]internalv1.Memory)
+	for _, r := range replicas {
+		c.memory[r.Shard] = internalv1.Memory_MEMORY_UNSURE
+	}
+	c.isolate(c.memory)
 }
 
 // responsesByNode indexes the responses of the cluster's other nodes by node ID.

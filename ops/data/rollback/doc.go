@@ -7,7 +7,8 @@
 // M1: A replica is isolated until another node reports the boot ID that it has for this node. If the directory has
 // never seen that ID, it is an older copy. In a copied directory, this also applies to replicas that were the only
 // voter, if other nodes are known. Such a replica in an older copy starts only after all other nodes report that
-// they never had the shard.
+// they never had the shard. Copies of the same age confirm each other, so if they could form a quorum while a voter
+// is absent, they first wait for that voter for a grace period.
 //
 // M2: A replica in an older copy is replaced as soon as the other voters form a quorum. It waits as long as the
 // voters that are not copies could form one.
