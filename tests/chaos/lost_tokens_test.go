@@ -166,13 +166,15 @@ func TestStartFromCopiesInvalidatesTokensAndReceipts(t *testing.T) {
 
 func TestRestoringAllNodesInvalidatesTokensAndReceipts(t *testing.T) {
 	t.Parallel()
-	for name, it := range map[string]struct{ snapshots, staggered, twins bool }{
+	for name, it := range map[string]struct{ snapshots, staggered, twins, late bool }{
 		"snapshots of the same age":   {snapshots: true},
 		"copies of different ages":    {staggered: true},
 		"snapshots of different ages": {snapshots: true, staggered: true},
 		// The first two copies have the same age, so neither can tell that the other is outdated.
-		"two old copies and a new one":    {staggered: true, twins: true},
-		"two old snapshots and a new one": {snapshots: true, staggered: true, twins: true},
+		"two old copies and a new one":     {staggered: true, twins: true},
+		"two old snapshots and a new one":  {snapshots: true, staggered: true, twins: true},
+		"the new copy starts too late":     {staggered: true, twins: true, late: true},
+		"the new snapshot starts too late": {snapshots: true, staggered: true, twins: true, late: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inprocess.Test(t, func(t *testing.T) {
@@ -209,7 +211,14 @@ func TestRestoringAllNodesInvalidatesTokensAndReceipts(t *testing.T) {
 				for _, putBack := range saved {
 					putBack()
 				}
-				if it.staggered { // the two older copies must not elect a leader without the newest
+				switch {
+				case it.late: // the cluster continues without the newest copy, whose node must then rejoin and keep the lost writes
+					startTogether(t, c.Nodes[:2], flags...)
+					c.Nodes[2].Launch(t, flags...)
+					c.Nodes[2].WaitReady(t)
+					c.WaitReplicated(t, 2, 3, replicatedMax)
+					require.Regexp(t, "flotilla_set_aside_replicas [1-9]", opsPage(c, 2, "/metrics"))
+				case it.staggered: // the two older copies must not elect a leader without the newest
 					for _, node := range c.Nodes[:2] {
 						node.Launch(t, flags...)
 					}
@@ -221,7 +230,7 @@ func TestRestoringAllNodesInvalidatesTokensAndReceipts(t *testing.T) {
 					newest, err := namespaceOn(t, c, 0).KV.Get(t.Context(), "newest", nil)
 					require.NoError(t, err)
 					require.Equal(t, "2", string(newest.Value))
-				} else {
+				default:
 					startTogether(t, c.Nodes, flags...)
 				}
 				ns := namespaceOn(t, c, 0)

@@ -299,7 +299,7 @@ func (c *Check) resolveOlderCopy(responses map[string]*internalv1.HelloResponse)
 	if c.kept == nil {
 		c.cfg.Log.Error("this data directory is an older copy: its replicas do not participate, and are replaced once a quorum of other nodes is running. Start those nodes. If they are lost, and you accept losing the writes since the copy, start this node with --accept-older-copy",
 			"data_dir", c.cfg.DataDir)
-		c.kept, c.excluded = make(map[shards.ShardID]bool), make(map[string]string)
+		c.kept = make(map[shards.ShardID]bool)
 	}
 	left := strings.HasPrefix(c.cfg.Directory.Node(c.id()).GetBootId(), leftBehind)
 	for _, other := range responses {
@@ -322,9 +322,7 @@ func (c *Check) resolveOlderCopy(responses map[string]*internalv1.HelloResponse)
 			c.memory[r.Shard], c.kept[r.Shard] = internalv1.Memory_MEMORY_COPIED, true
 			c.lost = true
 			c.undecided.Store(true)
-			for _, node := range b.absent() {
-				c.excluded[node] = cmp.Or(c.excluded[node], leftBehind+rand.Text())
-			}
+			c.exclude(b.absent())
 			c.cfg.Log.Error("most nodes of a shard were restored from older copies, and the shard continues from them: later writes are lost, unless a running node has them",
 				"shard_id", uint64(r.Shard), "replica_id", r.Replica, "left_behind", b.absent())
 		default:
@@ -347,6 +345,16 @@ func (c *Check) resolveOlderCopy(responses map[string]*internalv1.HelloResponse)
 		return errOlderCopy
 	}
 	return nil
+}
+
+// exclude gives nodes the synthetic boot IDs of M4. The caller must hold mu.
+func (c *Check) exclude(nodes []string) {
+	if c.excluded == nil {
+		c.excluded = make(map[string]string)
+	}
+	for _, node := range nodes {
+		c.excluded[node] = cmp.Or(c.excluded[node], leftBehind+rand.Text())
+	}
 }
 
 // mayHaveOtherVoters reports whether a single-voter shard may have gained voters since the copy. It checks the

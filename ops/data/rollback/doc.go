@@ -17,8 +17,8 @@
 // nodes to start, just enough older copies participate to complete a quorum. An election then needs every
 // participant, so the leader has every entry that any of them has. Nothing on a reachable node is lost.
 //
-// M4: A node that was absent during M3 has a diverging history. It is recorded with a boot ID that its directory
-// has never seen, so its replicas are replaced before they participate. M3 does not apply to it.
+// M4: A node that was absent when a shard continued from copies, under M1 or M3, has a diverging history. It is recorded with
+// a boot ID that its directory has never seen, so its replicas are replaced before they participate. M3 does not apply to it.
 //
 // M5: If a shard continues from copies, clients may have seen fencing tokens and revisions that it no longer knows. A node
 // with a copy serves no data shard until it has decided whether that is the case. If so, it records a floor in the catalog,

@@ -57,6 +57,12 @@ func (c *Check) RecordLoss(ctx context.Context, cat *catalog.Catalog, ask func()
 	if err != nil {
 		return err
 	}
+	if lost {
+		c.excludeAbsent(responses)
+		if err := c.RecordExcluded(ctx, cat, records); err != nil {
+			return err
+		}
+	}
 	cluster := records.Directory.GetCluster()
 	floor := cluster.GetLostUpTo()
 	switch {
@@ -113,6 +119,22 @@ func (c *Check) hasLostWrites(responses map[string]*internalv1.HelloResponse) (b
 		}
 	}
 	return false, nil
+}
+
+// excludeAbsent applies M4 to the voters that did not start within the grace period, in the shards that continue from copies.
+func (c *Check) excludeAbsent(responses map[string]*internalv1.HelloResponse) {
+	if c.cfg.Standalone || time.Since(c.asking) <= startGracePeriod {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, r := range c.replicasOnRecord() {
+		// A shard without a quorum has not continued, and still needs its absent voters.
+		b := c.ballot(r.Shard, responses)
+		if _, participants, _ := b.count(); participants >= b.quorum() && !b.hasIntactQuorum() {
+			c.exclude(b.absent())
+		}
+	}
 }
 
 // isIntact reports whether a node has replicas, and does not doubt any of them.
