@@ -26,6 +26,14 @@ type ReplicaSpec struct {
 	Quarantine *internalv1.QuarantineRecord
 }
 
+// LogPosition identifies an entry in a Raft log.
+type LogPosition struct{ Term, Index uint64 }
+
+// Before reports whether a log that ends at p is less up to date than one that ends at other, as a Raft election decides it.
+func (p LogPosition) Before(other LogPosition) bool {
+	return p.Term < other.Term || p.Term == other.Term && p.Index < other.Index
+}
+
 // Member is one member of a shard's Raft group.
 type Member struct {
 	Replica uint64

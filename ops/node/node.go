@@ -282,7 +282,7 @@ func (n *Node) startPlacement(ctx context.Context) (func() error, error) {
 		}
 		reportHealth := func(ctx context.Context) error { return n.peers.reportHealth(ctx, host) }
 		skipLost := func(ctx context.Context) error { return n.rollback.SkipLost(ctx, cat) }
-		tasks = append(tasks, agent.Run, reportHealth, skipLost, n.scrubs.files.Run, rebuilder.Run)
+		tasks = append(tasks, agent.Run, reportHealth, skipLost, n.registration.awaitNewerLogs, n.scrubs.files.Run, rebuilder.Run)
 		tasks = append(tasks, local.whenServing(n.scrubs.rows.Run,
 			placement.NewReaper(id, host, cat, log).WithMetrics(local.metrics).Run,
 			placement.NewMover(id, host, cat, n.load.cluster, local.clusterTime.Now, log).WithPolicy(cfg.policy()).Run)...)

@@ -102,6 +102,12 @@ func (r *registration) awaitRollbackCheck(ctx context.Context) error {
 	return r.storage.startKnown(false)
 }
 
+// awaitNewerLogs polls other nodes while they have writes that the replicas of a copied data directory lack.
+func (r *registration) awaitNewerLogs(ctx context.Context) error {
+	r.rollback.AwaitNewerLogs(ctx, func() []*internalv1.HelloResponse { return r.helloShardPeers(ctx) })
+	return nil
+}
+
 // keepAlive renews the liveness lease after registration. Before that, the previous process would look like a clone.
 func (r *registration) keepAlive(ctx context.Context) error {
 	select {

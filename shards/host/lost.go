@@ -109,3 +109,25 @@ func (su *supervisor) distrustLocked(shard shards.ShardID, replica uint64) {
 // entries or be elected, unless it is the only voter. Callers use this to keep a replica from harming its group until its data
 // has been verified.
 func (su *supervisor) Isolate(shards []shards.ShardID) { su.engine.Gate.Isolate(shards) }
+
+// LogEnds returns the position of the last entry in the log of each running replica.
+func (su *supervisor) LogEnds() map[shards.ShardID]shards.LogPosition {
+	ends := make(map[shards.ShardID]shards.LogPosition)
+	for _, s := range su.running() {
+		log, err := su.engine.Log(s.id)
+		if err != nil {
+			continue // the replica has just stopped
+		}
+		_, last := log.Range()
+		if term, err := log.Term(last); err == nil {
+			ends[s.id] = shards.LogPosition{Term: term, Index: last}
+		}
+	}
+	return ends
+}
+
+// RequireLogs makes the replicas of these shards campaign and vote only for a log that has reached the given position. It lifts
+// that restriction for all other shards.
+func (su *supervisor) RequireLogs(ends map[shards.ShardID]shards.LogPosition) {
+	su.engine.Gate.RequireLogs(ends)
+}

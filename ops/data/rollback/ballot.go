@@ -83,20 +83,21 @@ func (b *ballot) hasIntactQuorum() bool {
 	return intact >= b.quorum()
 }
 
-// copiesCouldExcludeAbsent reports whether the reachable voters could form a quorum without an absent one, but only with the help of copies.
+// copiesCouldExcludeAbsent reports whether the other voters could form a quorum without an absent one, but only with the help of copies.
+// All other absent voters count toward that quorum, because they may start at any moment.
 func (b *ballot) copiesCouldExcludeAbsent() bool {
 	originals, eligible := 0, 0
 	for _, voter := range b.voters {
 		memory, reachable := b.memory[voter]
-		if !reachable || memory == internalv1.Memory_MEMORY_OLDER || memory == internalv1.Memory_MEMORY_REPLACED {
+		if memory == internalv1.Memory_MEMORY_OLDER || memory == internalv1.Memory_MEMORY_REPLACED {
 			continue
 		}
 		eligible++
-		if memory == internalv1.Memory_MEMORY_UNSPECIFIED {
+		if reachable && memory == internalv1.Memory_MEMORY_UNSPECIFIED {
 			originals++
 		}
 	}
-	return len(b.absent()) > 0 && eligible >= b.quorum() && originals < b.quorum()
+	return len(b.absent()) > 0 && eligible > b.quorum() && originals < b.quorum()
 }
 
 // absent returns the unreachable voters.

@@ -118,6 +118,8 @@ func TestCopiesWaitOnlyIfTheyCouldExcludeAnAbsentVoter(t *testing.T) {
 		"all have responded":                {[]internalv1.Memory{copied, unsure, copied}, false},
 		"the older copy has a grace period": {[]internalv1.Memory{copied, older, absent}, false},
 		"the originals are a quorum":        {[]internalv1.Memory{copied, whole, whole, whole, absent}, false},
+		"more copies may start together":    {[]internalv1.Memory{copied, unsure, absent, absent, absent}, true},
+		"every absent voter is needed":      {[]internalv1.Memory{copied, older, older, absent, absent}, false},
 		"the only voter":                    {[]internalv1.Memory{copied}, false},
 	} {
 		b := ballotOf(it.voters...)

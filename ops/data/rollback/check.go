@@ -52,8 +52,8 @@ type Config struct {
 	Damaged func() []datadir.Replica
 }
 
-// A Check applies M1 to M5 to a node's replicas. The node calls Start, repeats Resolve until it succeeds, and then calls
-// ResolveFromCatalog, RecordExcluded and RecordLoss before it registers. Finish ends the check.
+// A Check applies M1 to M6 to a node's replicas. The node calls Start, repeats Resolve until it succeeds, and then calls
+// ResolveFromCatalog, RecordExcluded and RecordLoss before it registers. Finish ends the check. AwaitNewerLogs runs concurrently.
 type Check struct {
 	cfg Config
 	// unresolved is set if some replicas had to wait for other nodes at startup.
@@ -77,6 +77,8 @@ type Check struct {
 	graceStart time.Time
 	// excluded maps the nodes excluded by M4 to their synthetic boot IDs, until the catalog has them.
 	excluded map[string]string
+	// newer has the ends of other nodes' logs that the local replicas have not reached yet (M6).
+	newer map[remoteLog]shards.LogPosition
 	// lastHello is when each node last called this one.
 	lastHello map[string]time.Time
 }
@@ -277,6 +279,7 @@ func (c *Check) admit(replicas []datadir.Replica, responses map[string]*internal
 	c.memory = make(map[shards.ShardID]internalv1.Memory)
 	forgotten := 0
 	if c.isCopy() {
+		c.noteNewerLogs(responses)
 		for _, r := range replicas {
 			c.memory[r.Shard] = internalv1.Memory_MEMORY_COPIED
 			if b := c.ballot(r.Shard, responses); c.cfg.Replaceable(r.Shard, r.Replica) && !b.hasIntactQuorum() {
@@ -394,6 +397,7 @@ func (c *Check) ballot(shard shards.ShardID, responses map[string]*internalv1.He
 
 // Describe adds the state of the local replicas to the Hello response for caller.
 func (c *Check) Describe(caller string, response *internalv1.HelloResponse) {
+	c.describeLogs(response)
 	outdated := append(c.cfg.Dir().Outdated(), c.cfg.Damaged()...)
 	c.mu.Lock()
 	defer c.mu.Unlock()

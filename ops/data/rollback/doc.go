@@ -24,6 +24,10 @@
 // with a copy serves no data shard until it has decided whether that is the case. If so, it records a floor in the catalog,
 // and each data shard skips to that floor through its log before it serves again. See loss.go.
 //
+// M6: Snapshots of a node that did not restart in between have the same boot IDs, so M1 cannot order them. Before a replica in
+// a copy participates, it therefore learns where the logs of the other voters end. Until it has caught up with the newest of them,
+// it neither campaigns nor votes for a candidate that is behind that log. See newest.go.
+//
 // M3 relies on what each node reports: that others know a later boot ID, or that its files were recreated. The
 // latter is also true of a directory that was moved by copying, until the node has registered again. A node that starts with
 // AcceptOlderCopy reports a copy too. If its replicas are still waiting after the grace period, they all participate.

@@ -23,6 +23,7 @@ type Gate struct {
 	open       atomic.Bool
 	paused     atomic.Bool
 	isolated   atomic.Pointer[[]shards.ShardID]
+	required   atomic.Pointer[map[shards.ShardID]shards.LogPosition]
 	heartbeats *heartbeats
 	streams    *Streams
 	takeovers  takeovers
@@ -41,6 +42,19 @@ func (g *Gate) SetPaused(paused bool) { g.paused.Store(paused) }
 
 // Isolate sets the shards whose incoming traffic is dropped.
 func (g *Gate) Isolate(ids []shards.ShardID) { g.isolated.Store(&ids) }
+
+// RequireLogs sets, for each shard, the position that a candidate's log must have reached. The vote requests of other candidates
+// are dropped in both directions.
+func (g *Gate) RequireLogs(ends map[shards.ShardID]shards.LogPosition) { g.required.Store(&ends) }
+
+// isFromOutdatedCandidate reports whether a message is a vote request that RequireLogs excludes.
+func (g *Gate) isFromOutdatedCandidate(m *raftpb.Message) bool {
+	if m.Type != raftpb.RequestPreVote && m.Type != raftpb.RequestVote {
+		return false
+	}
+	required := g.required.Load()
+	return required != nil && shards.LogPosition{Term: m.LogTerm, Index: m.LogIndex}.Before((*required)[shards.ShardID(m.ShardID)])
+}
 
 // Forget discards the state that is kept for a shard.
 func (g *Gate) Forget(id shards.ShardID) {
@@ -102,7 +116,7 @@ func (g *Gate) admit(messages []raftpb.Message, now time.Time) []raftpb.Message 
 	kept, dropped := messages, false
 	// Iterate by index, because taking the address of a loop variable would copy each message to the heap.
 	for i := range messages {
-		rejected := g.isolates(messages[i].ShardID) || forwardsCommands(&messages[i]) ||
+		rejected := g.isolates(messages[i].ShardID) || forwardsCommands(&messages[i]) || g.isFromOutdatedCandidate(&messages[i]) ||
 			g.hooks.Rejects(describe(&messages[i])) || !g.campaigns.admits(&messages[i], now)
 		switch {
 		case rejected && !dropped:
@@ -124,7 +138,7 @@ func forwardsCommands(m *raftpb.Message) bool {
 // sends waits until an outgoing message may be sent, and then returns true. It returns false if the message must be dropped.
 // It may add a stamp to the message (see roundTrips).
 func (g *Gate) sends(m *raftpb.Message) bool {
-	if forwardsCommands(m) {
+	if forwardsCommands(m) || g.isFromOutdatedCandidate(m) {
 		return false
 	}
 	// A message must not announce a commit index that the leader has not saved yet (see Hooks.AwaitSaved). Only Replicate

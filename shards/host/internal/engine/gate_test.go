@@ -33,3 +33,22 @@ func TestOnlyMembershipChangeProposalsAreForwarded(t *testing.T) {
 	require.Equal(t, messages[1:], g.admit(messages, time.Now()))
 	require.False(t, g.sends(&messages[0]))
 }
+
+func TestVoteRequestsOfOutdatedCandidatesAreDropped(t *testing.T) {
+	g := &Gate{}
+	g.RequireLogs(map[shards.ShardID]shards.LogPosition{1: {Term: 5, Index: 100}})
+	for _, kind := range []raftpb.MessageType{raftpb.RequestPreVote, raftpb.RequestVote} {
+		outdated := []raftpb.Message{
+			{Type: kind, ShardID: 1, LogTerm: 5, LogIndex: 99},
+			{Type: kind, ShardID: 1, LogTerm: 4, LogIndex: 200},
+		}
+		require.Empty(t, g.admit(outdated, time.Now()))
+		for i := range outdated {
+			require.False(t, g.sends(&outdated[i]))
+		}
+		require.False(t, g.isFromOutdatedCandidate(&raftpb.Message{Type: kind, ShardID: 1, LogTerm: 5, LogIndex: 100}))
+		require.False(t, g.isFromOutdatedCandidate(&raftpb.Message{Type: kind, ShardID: 1, LogTerm: 6, LogIndex: 50}))
+		require.False(t, g.isFromOutdatedCandidate(&raftpb.Message{Type: kind, ShardID: 2, LogTerm: 1, LogIndex: 1}))
+	}
+	require.False(t, g.isFromOutdatedCandidate(&raftpb.Message{Type: raftpb.Replicate, ShardID: 1, LogTerm: 5, LogIndex: 10}))
+}
