@@ -28,7 +28,7 @@ const (
 	// partBytes is the size of one part of the copy. Applying a part delays the target shard's other writes by a few
 	// milliseconds.
 	partBytes = 256 << 10
-	// saveProgressEvery is how often the number of copied keys is saved in the catalog.
+	// saveProgressEvery is how often the numbers of copied keys and rows are saved in the catalog.
 	saveProgressEvery = 2 * time.Second
 	// lastPartBytes is the size of the parts that are copied during the cutover to the target shard. These parts are larger
 	// than usual, because the namespace's requests are blocked until the copy is complete.
@@ -446,6 +446,7 @@ func (w *moving) part(ctx context.Context, place *[]byte, bytesMax uint32) (part
 // keep saves the move's progress in the catalog, at most once per saveProgressEvery. It fails if the move has timed out, or has
 // already been committed or aborted.
 func (w *moving) keep(ctx context.Context, part *internalv1.ExportNamespaceResponse) error {
+	w.Record.RowsDone += uint64(len(part.GetRows()))
 	if time.Since(w.keptAt) < saveProgressEvery {
 		return nil
 	}

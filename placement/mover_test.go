@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -354,4 +355,28 @@ func (s *sparse) EmptyShard(context.Context, shards.ShardID, string, int) (strin
 func (s *sparse) DropShard(context.Context, shards.ShardID) (bool, error) {
 	s.emptied()
 	return true, nil
+}
+
+// noCutover lets a mover copy a namespace, but not complete the move.
+type noCutover struct{ steps }
+
+func (noCutover) PrepareMove(context.Context, *namespaces.Move) (func(context.Context) error, error) {
+	return nil, errDied
+}
+
+func TestMoveProgressCountsHistory(t *testing.T) {
+	t.Parallel()
+	b := newMoverBench(t)
+	for range 2 * partBytes / 1000 { // progress is saved between parts
+		b.write(strings.Repeat("k", 1000))
+	}
+	route, err := b.Route(t.Context(), "acme", "live")
+	require.NoError(t, err)
+	require.NoError(t, b.BeginMove(t.Context(), "acme", "live", 5-route.Shard, ""))
+	b.turn(noCutover{b.Catalog})
+	moves, err := b.Moves(t.Context())
+	require.NoError(t, err)
+	require.Len(t, moves, 1)
+	require.EqualValues(t, 1, moves[0].Record.GetKeys())
+	require.Greater(t, moves[0].Record.GetRowsDone(), uint64(100))
 }

@@ -158,7 +158,7 @@ func (h *operatorHandler) namespaceMoves(ctx context.Context, only shardSet) ([]
 		list = append(list, &adminv1.NamespaceMove{
 			Tenant: r.GetTenant(), Namespace: r.GetNamespace(), FromShard: r.GetFromShardId(), ToShard: r.GetToShardId(),
 			State: strings.ToLower(strings.TrimPrefix(r.GetState().String(), "NAMESPACE_MOVE_STATE_")), Since: timeOf(r.GetSinceMs()),
-			By: r.GetBy(), Reason: r.GetReason(), KeysDone: r.GetKeysDone(), Keys: r.GetKeys(),
+			By: r.GetBy(), Reason: r.GetReason(), KeysDone: r.GetKeysDone(), Keys: r.GetKeys(), RowsDone: r.GetRowsDone(),
 		})
 	}
 	return list, err

@@ -203,6 +203,7 @@ func (c *MoveTable) KeepMove(ctx context.Context, m *Move) error {
 			return false, ErrMoveOver
 		}
 		present.KeysDone, present.Keys, present.UntilMs = m.Record.GetKeysDone(), m.Record.GetKeys(), m.Record.GetUntilMs()
+		present.RowsDone = m.Record.GetRowsDone()
 		return true, nil
 	})
 }

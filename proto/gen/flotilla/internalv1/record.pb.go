@@ -3854,7 +3854,10 @@ type NamespaceMoveRecord struct {
 	// The ID of the request that started a backup, used to recognize retries.
 	RequestId string `protobuf:"bytes,13,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// The stage of a move to another cluster. Like a backup, such a move has no to_shard_id.
-	Departure     DepartureStage `protobuf:"varint,14,opt,name=departure,proto3,enum=flotilla.internal.v1.DepartureStage" json:"departure,omitempty"`
+	Departure DepartureStage `protobuf:"varint,14,opt,name=departure,proto3,enum=flotilla.internal.v1.DepartureStage" json:"departure,omitempty"`
+	// The number of rows that a move between shards has copied, including history and concurrent
+	// changes.
+	RowsDone      uint64 `protobuf:"varint,15,opt,name=rows_done,json=rowsDone,proto3" json:"rows_done,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3985,6 +3988,13 @@ func (x *NamespaceMoveRecord) GetDeparture() DepartureStage {
 		return x.Departure
 	}
 	return DepartureStage_DEPARTURE_STAGE_UNSPECIFIED
+}
+
+func (x *NamespaceMoveRecord) GetRowsDone() uint64 {
+	if x != nil {
+		return x.RowsDone
+	}
+	return 0
 }
 
 // AuditRecord records an administrative action, and is written in the same transaction. Catalog
@@ -5855,7 +5865,7 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\x10restore_until_ms\x18\x06 \x01(\x04R\x0erestoreUntilMs\x12%\n" +
 	"\x0erested_buckets\x18\a \x01(\x04R\rrestedBuckets\x12&\n" +
 	"\x0fstored_by_month\x18\b \x01(\bR\rstoredByMonth\x12\x1c\n" +
-	"\tcontinues\x18\t \x01(\bR\tcontinues\"\xd7\x03\n" +
+	"\tcontinues\x18\t \x01(\bR\tcontinues\"\xf4\x03\n" +
 	"\x13NamespaceMoveRecord\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\"\n" +
@@ -5872,7 +5882,8 @@ const file_flotilla_internal_v1_record_proto_rawDesc = "" +
 	"\x04keys\x18\f \x01(\x04R\x04keys\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\r \x01(\tR\trequestId\x12B\n" +
-	"\tdeparture\x18\x0e \x01(\x0e2$.flotilla.internal.v1.DepartureStageR\tdeparture\"B\n" +
+	"\tdeparture\x18\x0e \x01(\x0e2$.flotilla.internal.v1.DepartureStageR\tdeparture\x12\x1b\n" +
+	"\trows_done\x18\x0f \x01(\x04R\browsDone\"B\n" +
 	"\vAuditRecord\x123\n" +
 	"\x05entry\x18\x01 \x01(\v2\x1d.flotilla.admin.v1.AuditEntryR\x05entry\"\xa7\x01\n" +
 	"\vUsageRecord\x12(\n" +

@@ -119,6 +119,7 @@ it("shows every kind of problem and change in progress, from a mock response", a
   answer.moves.push({
     $typeName: "flotilla.admin.v1.NamespaceMove",
     ...{ tenant: "acme", namespace: "live", fromShard: 2n, toShard: 5n, state: "copying", by: "", reason: "", keysDone: 300n, keys: 1200n },
+    rowsDone: 300n,
   });
   await answerWith(page, answer);
   await press(page, page.getByRole("link", { name: "Map" }));

@@ -113,6 +113,8 @@ func runOperations(ctx context.Context, client api.AdminClient, out *output.Prin
 		Since time.Time `json:"since"`
 		Done  int       `json:"done"`
 		All   int       `json:"all"`
+		// Rows shows that a move advances while it copies history, which Done does not count.
+		Rows uint64 `json:"rows,omitempty"`
 		// Waits lists what blocks the operation.
 		Waits []string `json:"waits,omitempty"`
 	}
@@ -120,19 +122,19 @@ func runOperations(ctx context.Context, client api.AdminClient, out *output.Prin
 	for _, n := range placement.GetNodes() {
 		if d := n.GetDrain(); d != nil {
 			all := int(max(d.GetReplicas(), d.GetLeft()))
-			list = append(list, operation{"drain " + n.GetName(), d.GetBy(), d.GetSince().AsTime(), all - int(d.GetLeft()), all, WaitsOn(placement, []string{n.GetId()})})
+			list = append(list, operation{"drain " + n.GetName(), d.GetBy(), d.GetSince().AsTime(), all - int(d.GetLeft()), all, 0, WaitsOn(placement, []string{n.GetId()})})
 		}
 	}
 	for _, s := range placement.GetShards() {
 		if m := s.GetMove(); m != nil {
 			what := fmt.Sprintf("move shard %d from %s to %s", s.GetId(), nameOf(placement, m.GetFromNodeId()), nameOf(placement, m.GetToNodeId()))
-			list = append(list, operation{what, m.GetBy(), m.GetSince().AsTime(), 0, 1, WaitsOn(placement, []string{output.Int(s.GetId())})})
+			list = append(list, operation{what, m.GetBy(), m.GetSince().AsTime(), 0, 1, 0, WaitsOn(placement, []string{output.Int(s.GetId())})})
 		}
 	}
 	for _, s := range placement.GetShards() {
 		if r := s.GetRemoval(); r != nil {
 			all := int(max(r.GetNamespaces(), r.GetLeft(), 1))
-			list = append(list, operation{fmt.Sprintf("take shard %d away", s.GetId()), r.GetBy(), r.GetSince().AsTime(), all - int(r.GetLeft()), all, nil})
+			list = append(list, operation{fmt.Sprintf("take shard %d away", s.GetId()), r.GetBy(), r.GetSince().AsTime(), all - int(r.GetLeft()), all, 0, nil})
 		}
 	}
 	for _, m := range placement.GetMoves() {
@@ -143,14 +145,18 @@ func runOperations(ctx context.Context, client api.AdminClient, out *output.Prin
 		case m.GetFromShard() == 0:
 			what = fmt.Sprintf("restore %s/%s", m.GetTenant(), m.GetNamespace())
 		}
-		list = append(list, operation{what, m.GetBy(), m.GetSince().AsTime(), int(m.GetKeysDone()), int(max(m.GetKeys(), 1)), nil})
+		list = append(list, operation{what, m.GetBy(), m.GetSince().AsTime(), int(m.GetKeysDone()), int(max(m.GetKeys(), 1)), m.GetRowsDone(), nil})
 	}
 	if out.JSON {
 		return out.PrintJSON(list)
 	}
 	rows := make([][]string, len(list))
 	for i, o := range list {
-		rows[i] = []string{o.What, output.Gauge(o.Done, o.All) + fmt.Sprintf(" %d of %d", o.Done, o.All), o.Since.UTC().Format(time.RFC3339), o.By}
+		progress := output.Gauge(o.Done, o.All) + fmt.Sprintf(" %d of %d", o.Done, o.All)
+		if o.Rows > 0 {
+			progress += fmt.Sprintf(" keys (%d rows, including history)", o.Rows)
+		}
+		rows[i] = []string{o.What, progress, o.Since.UTC().Format(time.RFC3339), o.By}
 	}
 	if err := out.PrintTable([]string{"OPERATION", "PROGRESS", "SINCE", "BY"}, rows); err != nil {
 		return err

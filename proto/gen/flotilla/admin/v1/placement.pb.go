@@ -2312,7 +2312,10 @@ type NamespaceMove struct {
 	// The number of keys copied so far.
 	KeysDone uint64 `protobuf:"varint,9,opt,name=keys_done,json=keysDone,proto3" json:"keys_done,omitempty"`
 	// The total number of keys.
-	Keys          uint64 `protobuf:"varint,10,opt,name=keys,proto3" json:"keys,omitempty"`
+	Keys uint64 `protobuf:"varint,10,opt,name=keys,proto3" json:"keys,omitempty"`
+	// The number of stored rows that a move between shards has copied so far. It includes history and
+	// concurrent changes, so it keeps growing after all keys are copied.
+	RowsDone      uint64 `protobuf:"varint,11,opt,name=rows_done,json=rowsDone,proto3" json:"rows_done,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2413,6 +2416,13 @@ func (x *NamespaceMove) GetKeysDone() uint64 {
 func (x *NamespaceMove) GetKeys() uint64 {
 	if x != nil {
 		return x.Keys
+	}
+	return 0
+}
+
+func (x *NamespaceMove) GetRowsDone() uint64 {
+	if x != nil {
+		return x.RowsDone
 	}
 	return 0
 }
@@ -3272,7 +3282,7 @@ const file_flotilla_admin_v1_placement_proto_rawDesc = "" +
 	"\x16TransferLeaderResponse\"0\n" +
 	"\x14PreferRegionsRequest\x12\x18\n" +
 	"\aregions\x18\x01 \x03(\tR\aregions\"\x17\n" +
-	"\x15PreferRegionsResponse\"\xa0\x02\n" +
+	"\x15PreferRegionsResponse\"\xbd\x02\n" +
 	"\rNamespaceMove\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x1d\n" +
@@ -3285,7 +3295,8 @@ const file_flotilla_admin_v1_placement_proto_rawDesc = "" +
 	"\x06reason\x18\b \x01(\tR\x06reason\x12\x1b\n" +
 	"\tkeys_done\x18\t \x01(\x04R\bkeysDone\x12\x12\n" +
 	"\x04keys\x18\n" +
-	" \x01(\x04R\x04keys\"b\n" +
+	" \x01(\x04R\x04keys\x12\x1b\n" +
+	"\trows_done\x18\v \x01(\x04R\browsDone\"b\n" +
 	"\x14MoveNamespaceRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x14\n" +
