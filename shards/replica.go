@@ -1,6 +1,7 @@
 package shards
 
 import (
+	"cmp"
 	"time"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
@@ -29,10 +30,16 @@ type ReplicaSpec struct {
 // LogPosition identifies an entry in a Raft log.
 type LogPosition struct{ Term, Index uint64 }
 
-// Before reports whether a log that ends at p is less up to date than one that ends at other, as a Raft election decides it.
-func (p LogPosition) Before(other LogPosition) bool {
-	return p.Term < other.Term || p.Term == other.Term && p.Index < other.Index
+// Compare orders the ends of two logs as a Raft election does. The log that is more up to date is greater.
+func (p LogPosition) Compare(other LogPosition) int {
+	return cmp.Or(cmp.Compare(p.Term, other.Term), cmp.Compare(p.Index, other.Index))
 }
+
+// Before reports whether p is less than other.
+func (p LogPosition) Before(other LogPosition) bool { return p.Compare(other) < 0 }
+
+// LogProgress has the positions of a log's last entry, and of its last applied entry. Applied is zero if it is unknown.
+type LogProgress struct{ End, Applied LogPosition }
 
 // Member is one member of a shard's Raft group.
 type Member struct {

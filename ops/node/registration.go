@@ -85,8 +85,7 @@ func (r *registration) awaitRollbackCheck(ctx context.Context) error {
 		addresses := r.peers.knownAddresses()
 		found, err := r.peers.helloAll(ctx, addresses)
 		if len(addresses) > helloFanOutMax { // only a sample was called
-			shardPeers, _ := r.peers.helloAll(ctx, r.rollback.ShardPeers())
-			found = append(found, shardPeers...)
+			found = append(found, r.helloShardPeers(ctx)...)
 		}
 		if err := r.checkGivenUp(found); err != nil {
 			return permanent(err)
@@ -102,7 +101,7 @@ func (r *registration) awaitRollbackCheck(ctx context.Context) error {
 	return r.storage.startKnown(false)
 }
 
-// awaitNewerLogs polls other nodes while they have writes that the replicas of a copied data directory lack.
+// awaitNewerLogs polls other nodes while they have writes that the local replicas lacked at startup.
 func (r *registration) awaitNewerLogs(ctx context.Context) error {
 	r.rollback.AwaitNewerLogs(ctx, func() []*internalv1.HelloResponse { return r.helloShardPeers(ctx) })
 	return nil

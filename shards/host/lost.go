@@ -110,20 +110,19 @@ func (su *supervisor) distrustLocked(shard shards.ShardID, replica uint64) {
 // has been verified.
 func (su *supervisor) Isolate(shards []shards.ShardID) { su.engine.Gate.Isolate(shards) }
 
-// LogEnds returns the position of the last entry in the log of each running replica.
-func (su *supervisor) LogEnds() map[shards.ShardID]shards.LogPosition {
-	ends := make(map[shards.ShardID]shards.LogPosition)
+// ElectableLogs describes the logs of the replicas that could be elected, once they are no longer isolated.
+func (su *supervisor) ElectableLogs() map[shards.ShardID]shards.LogProgress {
+	if su.Room() == shards.RoomForNothing {
+		return nil
+	}
+	logs := make(map[shards.ShardID]shards.LogProgress)
 	for _, s := range su.running() {
-		log, err := su.engine.Log(s.id)
-		if err != nil {
-			continue // the replica has just stopped
-		}
-		_, last := log.Range()
-		if term, err := log.Term(last); err == nil {
-			ends[s.id] = shards.LogPosition{Term: term, Index: last}
+		if log := s.log.Load(); log != nil && s.status().MayVote() {
+			_, last := log.Range()
+			logs[s.id] = shards.LogProgress{End: log.Position(last), Applied: log.Position(s.replica.AppliedIndex())}
 		}
 	}
-	return ends
+	return logs
 }
 
 // RequireLogs makes the replicas of these shards campaign and vote only for a log that has reached the given position. It lifts

@@ -2,8 +2,10 @@ package chaos
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -39,9 +41,9 @@ func TestClusterContinuesFromTheNewestSnapshotOfRunningNodes(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inprocess.Test(t, func(t *testing.T) {
 				c := process.NewCluster(t, it.nodes, "--data-shards", "1", "--replicas", fmt.Sprint(it.nodes))
-				restored, older := c.Nodes, c.Nodes[:it.nodes-1]
-				if it.keepRunning {
-					restored = older
+				restored, older, flags := c.Nodes, c.Nodes[:it.nodes-1], []string{"--accept-older-copy"}
+				if it.keepRunning { // the restored nodes cannot know that they are copies
+					restored, flags = older, nil
 				}
 				var want []string
 				for round := range 4 {
@@ -57,7 +59,7 @@ func TestClusterContinuesFromTheNewestSnapshotOfRunningNodes(t *testing.T) {
 					for _, putBack := range saved {
 						putBack()
 					}
-					startTogether(t, restored, "--accept-older-copy")
+					startTogether(t, restored, flags...)
 					requireKeys(t, c, want...)
 					for i := range c.Nodes {
 						require.Contains(t, opsPage(c, i, "/metrics"), "flotilla_set_aside_replicas 0")
@@ -66,4 +68,38 @@ func TestClusterContinuesFromTheNewestSnapshotOfRunningNodes(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The nodes restart after their snapshots, and a node that was not restored remembers that. It has no replica, so it only reveals that
+// all three snapshots are older copies. Node IDs are random, so each node has the newest snapshot once.
+func TestClusterKeepsTheNewestOfSeveralOlderSnapshots(t *testing.T) {
+	inprocess.Test(t, func(t *testing.T) {
+		c := process.NewCluster(t, 3, "--data-shards", "1")
+		hosts := slices.Clone(c.Nodes)
+		c.WaitReplicated(t, 0, 3, replicatedMax)
+		witness := c.Add(t, "--roles", "gateway")
+		var want []string
+		for round := range hosts {
+			c.WaitReplicated(t, 0, 3, replicatedMax)
+			var saved []func()
+			for i := range hosts {
+				node := (round + i) % len(hosts)
+				want = append(want, fmt.Sprint(round, "/", i))
+				put(t, c, node, want[len(want)-1])
+				require.Eventually(t, func() bool {
+					return c.Progress(node, tenantShard) == c.Progress(c.WaitLeader(t, tenantShard, outageMax), tenantShard)
+				}, outageMax, 20*time.Millisecond)
+				saved = append(saved, snapshotRunning(t, hosts[node]))
+			}
+			killTogether(t, c.Nodes)
+			startTogether(t, hosts)
+			witness.Start(t)
+			killTogether(t, hosts)
+			for _, putBack := range saved {
+				putBack()
+			}
+			startTogether(t, hosts, "--accept-older-copy")
+			requireKeys(t, c, want...)
+		}
+	})
 }

@@ -1,10 +1,12 @@
 package rollback
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/flotillakv/flotilla/internal/quorum"
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/shards"
 )
 
 // ballot holds the rollback state of a shard's voters.
@@ -13,6 +15,8 @@ type ballot struct {
 	voters []string
 	// memory has an entry for each reachable voter.
 	memory map[string]internalv1.Memory
+	// ends has the ends of the voters' logs, where they are known.
+	ends map[string]shards.LogPosition
 }
 
 // decision is the outcome for a replica in an older copy.
@@ -27,9 +31,11 @@ const (
 // decide applies M2 and M3 to a replica in an older copy. The result is provisional if an absent voter could change it.
 func (b *ballot) decide(self string) (d decision, provisional bool) {
 	older, participants, unsure := b.count()
-	slices.Sort(older)
+	slices.SortFunc(older, func(x, y string) int { return cmp.Or(b.ends[y].Compare(b.ends[x]), cmp.Compare(x, y)) })
 	position, lacking := slices.Index(older, self), b.quorum()-participants
 	switch {
+	case position == 0 && lacking <= 0 && b.isAheadOfParticipants(self):
+		return mayParticipate, len(b.absent()) > 0
 	case position < 0, lacking <= 0:
 		return mustBeReplaced, false
 	case unsure, b.hasIntactQuorum(), len(older) < lacking:
@@ -39,6 +45,18 @@ func (b *ballot) decide(self string) (d decision, provisional bool) {
 	default:
 		return mustBeReplaced, len(b.absent()) > 0
 	}
+}
+
+// isAheadOfParticipants reports whether a voter's log is known to be newer than the logs of all reachable voters that are not older copies.
+func (b *ballot) isAheadOfParticipants(self string) bool {
+	return !slices.ContainsFunc(b.voters, func(voter string) bool {
+		memory, reachable := b.memory[voter]
+		if !reachable || memory == internalv1.Memory_MEMORY_OLDER || memory == internalv1.Memory_MEMORY_REPLACED {
+			return false
+		}
+		end, known := b.ends[voter]
+		return !known || !end.Before(b.ends[self])
+	})
 }
 
 // review is for a replica that is already participating when the catalog reveals the rollback. Other older copies

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	internalv1 "github.com/flotillakv/flotilla/proto/gen/flotilla/internalv1"
+	"github.com/flotillakv/flotilla/shards"
 )
 
 const (
@@ -124,5 +125,35 @@ func TestCopiesWaitOnlyIfTheyCouldExcludeAnAbsentVoter(t *testing.T) {
 	} {
 		b := ballotOf(it.voters...)
 		require.Equal(t, it.want, b.copiesCouldExcludeAbsent(), name)
+	}
+}
+
+func TestTheOlderCopyWithTheNewestLogParticipates(t *testing.T) {
+	t.Parallel()
+	for name, it := range map[string]struct {
+		voters []internalv1.Memory
+		ends   []uint64 // 0 is unknown
+		want   []string
+	}{
+		"all are older copies":           {[]internalv1.Memory{older, older, older}, []uint64{1, 2, 3}, []string{"b", "c"}},
+		"one of two is needed":           {[]internalv1.Memory{older, older, copied}, []uint64{1, 3, 2}, []string{"b"}},
+		"the quorum is behind it":        {[]internalv1.Memory{copied, whole, older}, []uint64{1, 2, 3}, []string{"c"}},
+		"the quorum has its entries":     {[]internalv1.Memory{copied, whole, older}, []uint64{1, 3, 3}, nil},
+		"a log of the quorum is unknown": {[]internalv1.Memory{copied, whole, older}, []uint64{1, 0, 3}, nil},
+	} {
+		b := ballotOf(it.voters...)
+		b.ends = make(map[string]shards.LogPosition)
+		for i, index := range it.ends {
+			if index != 0 {
+				b.ends[b.voters[i]] = shards.LogPosition{Term: 1, Index: index}
+			}
+		}
+		var participating []string
+		for _, voter := range b.voters {
+			if outcome, _ := b.decide(voter); outcome == mayParticipate {
+				participating = append(participating, voter)
+			}
+		}
+		require.Equal(t, it.want, participating, name)
 	}
 }

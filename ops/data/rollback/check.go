@@ -77,7 +77,7 @@ type Check struct {
 	graceStart time.Time
 	// excluded maps the nodes excluded by M4 to their synthetic boot IDs, until the catalog has them.
 	excluded map[string]string
-	// newer has the ends of other nodes' logs that the local replicas have not reached yet (M6).
+	// newer has the positions in other nodes' logs that the local replicas have not reached yet (M6).
 	newer map[remoteLog]shards.LogPosition
 	// lastHello is when each node last called this one.
 	lastHello map[string]time.Time
@@ -278,8 +278,8 @@ func (c *Check) admit(replicas []datadir.Replica, responses map[string]*internal
 	defer c.mu.Unlock()
 	c.memory = make(map[shards.ShardID]internalv1.Memory)
 	forgotten := 0
+	c.noteNewerLogs(responses)
 	if c.isCopy() {
-		c.noteNewerLogs(responses)
 		for _, r := range replicas {
 			c.memory[r.Shard] = internalv1.Memory_MEMORY_COPIED
 			if b := c.ballot(r.Shard, responses); c.cfg.Replaceable(r.Shard, r.Replica) && !b.hasIntactQuorum() {
@@ -299,12 +299,13 @@ func (c *Check) admit(replicas []datadir.Replica, responses map[string]*internal
 func (c *Check) resolveOlderCopy(responses map[string]*internalv1.HelloResponse) error {
 	c.mu.Lock() // from now on, other nodes see only the result
 	defer c.mu.Unlock()
+	starting := !c.unresolved // Start has not returned yet
 	if c.kept == nil {
 		c.cfg.Log.Error("this data directory is an older copy: its replicas do not participate, and are replaced once a quorum of other nodes is running. Start those nodes. If they are lost, and you accept losing the writes since the copy, start this node with --accept-older-copy",
 			"data_dir", c.cfg.DataDir)
 		c.kept = make(map[shards.ShardID]bool)
 	}
-	left := strings.HasPrefix(c.cfg.Directory.Node(c.id()).GetBootId(), leftBehind)
+	left := c.isLeftBehind(c.id())
 	for _, other := range responses {
 		left = left || strings.HasPrefix(other.GetDirectory().GetNodes()[c.id()].GetBootId(), leftBehind)
 	}
@@ -313,7 +314,11 @@ func (c *Check) resolveOlderCopy(responses map[string]*internalv1.HelloResponse)
 	for _, r := range c.replicasOnRecord() {
 		c.memory[r.Shard] = internalv1.Memory_MEMORY_OLDER
 		b := c.ballot(r.Shard, responses)
+		b.ends = c.logEnds(r.Shard, responses)
 		outcome, early := b.decide(c.id())
+		if starting { // the end of the local log is unknown until the replica runs
+			outcome, early = mustWait, false
+		}
 		provisional = provisional || early
 		switch {
 		case c.kept[r.Shard]:

@@ -186,8 +186,8 @@ type HelloResponse struct {
 	// The cluster's join secret, encrypted for the `recipient` in the caller's catalog record. It is
 	// set only below feature level 13, for a member that lacks the secret.
 	EncryptedJoinSecret []byte `protobuf:"bytes,11,opt,name=encrypted_join_secret,json=encryptedJoinSecret,proto3" json:"encrypted_join_secret,omitempty"`
-	// The last entry in the Raft log of each running replica, by shard ID. Older versions omit it.
-	LogEnds       map[uint64]*LogPosition `protobuf:"bytes,12,rep,name=log_ends,json=logEnds,proto3" json:"log_ends,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The Raft log of each replica that could be elected, by shard ID. Older versions omit it.
+	Logs          map[uint64]*LogProgress `protobuf:"bytes,12,rep,name=logs,proto3" json:"logs,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -299,9 +299,64 @@ func (x *HelloResponse) GetEncryptedJoinSecret() []byte {
 	return nil
 }
 
-func (x *HelloResponse) GetLogEnds() map[uint64]*LogPosition {
+func (x *HelloResponse) GetLogs() map[uint64]*LogProgress {
 	if x != nil {
-		return x.LogEnds
+		return x.Logs
+	}
+	return nil
+}
+
+// LogProgress describes how far a replica's Raft log reaches.
+type LogProgress struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The last entry.
+	End *LogPosition `protobuf:"bytes,1,opt,name=end,proto3" json:"end,omitempty"`
+	// The last entry that was applied. It is unset if the log no longer has that entry.
+	Applied       *LogPosition `protobuf:"bytes,2,opt,name=applied,proto3" json:"applied,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LogProgress) Reset() {
+	*x = LogProgress{}
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LogProgress) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LogProgress) ProtoMessage() {}
+
+func (x *LogProgress) ProtoReflect() protoreflect.Message {
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LogProgress.ProtoReflect.Descriptor instead.
+func (*LogProgress) Descriptor() ([]byte, []int) {
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *LogProgress) GetEnd() *LogPosition {
+	if x != nil {
+		return x.End
+	}
+	return nil
+}
+
+func (x *LogProgress) GetApplied() *LogPosition {
+	if x != nil {
+		return x.Applied
 	}
 	return nil
 }
@@ -319,7 +374,7 @@ type LogPosition struct {
 
 func (x *LogPosition) Reset() {
 	*x = LogPosition{}
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[2]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -331,7 +386,7 @@ func (x *LogPosition) String() string {
 func (*LogPosition) ProtoMessage() {}
 
 func (x *LogPosition) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[2]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -344,7 +399,7 @@ func (x *LogPosition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogPosition.ProtoReflect.Descriptor instead.
 func (*LogPosition) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{2}
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *LogPosition) GetTerm() uint64 {
@@ -381,7 +436,7 @@ type Directory struct {
 
 func (x *Directory) Reset() {
 	*x = Directory{}
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[3]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -393,7 +448,7 @@ func (x *Directory) String() string {
 func (*Directory) ProtoMessage() {}
 
 func (x *Directory) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[3]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -406,7 +461,7 @@ func (x *Directory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Directory.ProtoReflect.Descriptor instead.
 func (*Directory) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{3}
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Directory) GetNodes() map[string]*NodeRecord {
@@ -453,7 +508,7 @@ type GatherRequest struct {
 
 func (x *GatherRequest) Reset() {
 	*x = GatherRequest{}
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[4]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -465,7 +520,7 @@ func (x *GatherRequest) String() string {
 func (*GatherRequest) ProtoMessage() {}
 
 func (x *GatherRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[4]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -478,7 +533,7 @@ func (x *GatherRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatherRequest.ProtoReflect.Descriptor instead.
 func (*GatherRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{4}
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{5}
 }
 
 // GatherResponse indicates that the node has an empty data directory and no cluster.
@@ -497,7 +552,7 @@ type GatherResponse struct {
 
 func (x *GatherResponse) Reset() {
 	*x = GatherResponse{}
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[5]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -509,7 +564,7 @@ func (x *GatherResponse) String() string {
 func (*GatherResponse) ProtoMessage() {}
 
 func (x *GatherResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[5]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -522,7 +577,7 @@ func (x *GatherResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatherResponse.ProtoReflect.Descriptor instead.
 func (*GatherResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{5}
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *GatherResponse) GetName() string {
@@ -557,7 +612,7 @@ type LoadRequest struct {
 
 func (x *LoadRequest) Reset() {
 	*x = LoadRequest{}
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[6]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -569,7 +624,7 @@ func (x *LoadRequest) String() string {
 func (*LoadRequest) ProtoMessage() {}
 
 func (x *LoadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[6]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -582,7 +637,7 @@ func (x *LoadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoadRequest.ProtoReflect.Descriptor instead.
 func (*LoadRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{6}
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *LoadRequest) GetHealth() bool {
@@ -633,7 +688,7 @@ type LoadResponse struct {
 
 func (x *LoadResponse) Reset() {
 	*x = LoadResponse{}
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[7]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -645,7 +700,7 @@ func (x *LoadResponse) String() string {
 func (*LoadResponse) ProtoMessage() {}
 
 func (x *LoadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[7]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -658,7 +713,7 @@ func (x *LoadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoadResponse.ProtoReflect.Descriptor instead.
 func (*LoadResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{7}
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *LoadResponse) GetNodeId() string {
@@ -797,7 +852,7 @@ type TenantSize struct {
 
 func (x *TenantSize) Reset() {
 	*x = TenantSize{}
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[8]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -809,7 +864,7 @@ func (x *TenantSize) String() string {
 func (*TenantSize) ProtoMessage() {}
 
 func (x *TenantSize) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[8]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -822,7 +877,7 @@ func (x *TenantSize) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantSize.ProtoReflect.Descriptor instead.
 func (*TenantSize) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{8}
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *TenantSize) GetShard() uint64 {
@@ -877,7 +932,7 @@ type DiskShortage struct {
 
 func (x *DiskShortage) Reset() {
 	*x = DiskShortage{}
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[9]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -889,7 +944,7 @@ func (x *DiskShortage) String() string {
 func (*DiskShortage) ProtoMessage() {}
 
 func (x *DiskShortage) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[9]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -902,7 +957,7 @@ func (x *DiskShortage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskShortage.ProtoReflect.Descriptor instead.
 func (*DiskShortage) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{9}
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *DiskShortage) GetTenants() []uint64 {
@@ -950,7 +1005,7 @@ type RestrainedTenant struct {
 
 func (x *RestrainedTenant) Reset() {
 	*x = RestrainedTenant{}
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[10]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -962,7 +1017,7 @@ func (x *RestrainedTenant) String() string {
 func (*RestrainedTenant) ProtoMessage() {}
 
 func (x *RestrainedTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[10]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -975,7 +1030,7 @@ func (x *RestrainedTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestrainedTenant.ProtoReflect.Descriptor instead.
 func (*RestrainedTenant) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{10}
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RestrainedTenant) GetName() string {
@@ -1049,7 +1104,7 @@ type NodeHealth struct {
 
 func (x *NodeHealth) Reset() {
 	*x = NodeHealth{}
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[11]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1061,7 +1116,7 @@ func (x *NodeHealth) String() string {
 func (*NodeHealth) ProtoMessage() {}
 
 func (x *NodeHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[11]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1074,7 +1129,7 @@ func (x *NodeHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeHealth.ProtoReflect.Descriptor instead.
 func (*NodeHealth) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{11}
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *NodeHealth) GetReplicas() []*ReplicaHealth {
@@ -1224,7 +1279,7 @@ type ReplicaHealth struct {
 
 func (x *ReplicaHealth) Reset() {
 	*x = ReplicaHealth{}
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[12]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1236,7 +1291,7 @@ func (x *ReplicaHealth) String() string {
 func (*ReplicaHealth) ProtoMessage() {}
 
 func (x *ReplicaHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[12]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1249,7 +1304,7 @@ func (x *ReplicaHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaHealth.ProtoReflect.Descriptor instead.
 func (*ReplicaHealth) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{12}
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ReplicaHealth) GetShard() uint64 {
@@ -1330,7 +1385,7 @@ type BackupHealth struct {
 
 func (x *BackupHealth) Reset() {
 	*x = BackupHealth{}
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[13]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1342,7 +1397,7 @@ func (x *BackupHealth) String() string {
 func (*BackupHealth) ProtoMessage() {}
 
 func (x *BackupHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[13]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1355,7 +1410,7 @@ func (x *BackupHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupHealth.ProtoReflect.Descriptor instead.
 func (*BackupHealth) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{13}
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *BackupHealth) GetResponsible() bool {
@@ -1439,7 +1494,7 @@ type CallCounts struct {
 
 func (x *CallCounts) Reset() {
 	*x = CallCounts{}
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[14]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1451,7 +1506,7 @@ func (x *CallCounts) String() string {
 func (*CallCounts) ProtoMessage() {}
 
 func (x *CallCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[14]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1464,7 +1519,7 @@ func (x *CallCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallCounts.ProtoReflect.Descriptor instead.
 func (*CallCounts) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{14}
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *CallCounts) GetByShard() map[uint64]uint64 {
@@ -1504,7 +1559,7 @@ type ReplicaLoad struct {
 
 func (x *ReplicaLoad) Reset() {
 	*x = ReplicaLoad{}
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[15]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1516,7 +1571,7 @@ func (x *ReplicaLoad) String() string {
 func (*ReplicaLoad) ProtoMessage() {}
 
 func (x *ReplicaLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[15]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1529,7 +1584,7 @@ func (x *ReplicaLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaLoad.ProtoReflect.Descriptor instead.
 func (*ReplicaLoad) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{15}
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ReplicaLoad) GetShard() uint64 {
@@ -1628,7 +1683,7 @@ type NamespaceLoad struct {
 
 func (x *NamespaceLoad) Reset() {
 	*x = NamespaceLoad{}
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[16]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1640,7 +1695,7 @@ func (x *NamespaceLoad) String() string {
 func (*NamespaceLoad) ProtoMessage() {}
 
 func (x *NamespaceLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[16]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1653,7 +1708,7 @@ func (x *NamespaceLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceLoad.ProtoReflect.Descriptor instead.
 func (*NamespaceLoad) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{16}
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *NamespaceLoad) GetNamespaceId() uint64 {
@@ -1702,7 +1757,7 @@ type ShortenLogRequest struct {
 
 func (x *ShortenLogRequest) Reset() {
 	*x = ShortenLogRequest{}
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[17]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1714,7 +1769,7 @@ func (x *ShortenLogRequest) String() string {
 func (*ShortenLogRequest) ProtoMessage() {}
 
 func (x *ShortenLogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[17]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1727,7 +1782,7 @@ func (x *ShortenLogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShortenLogRequest.ProtoReflect.Descriptor instead.
 func (*ShortenLogRequest) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{17}
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ShortenLogRequest) GetShard() uint64 {
@@ -1752,7 +1807,7 @@ type ShortenLogResponse struct {
 
 func (x *ShortenLogResponse) Reset() {
 	*x = ShortenLogResponse{}
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[18]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1764,7 +1819,7 @@ func (x *ShortenLogResponse) String() string {
 func (*ShortenLogResponse) ProtoMessage() {}
 
 func (x *ShortenLogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[18]
+	mi := &file_flotilla_internal_v1_membership_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1777,7 +1832,7 @@ func (x *ShortenLogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShortenLogResponse.ProtoReflect.Descriptor instead.
 func (*ShortenLogResponse) Descriptor() ([]byte, []int) {
-	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{18}
+	return file_flotilla_internal_v1_membership_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ShortenLogResponse) GetReplica() uint64 {
@@ -1811,7 +1866,7 @@ const file_flotilla_internal_v1_membership_proto_rawDesc = "" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12\x17\n" +
 	"\aboot_id\x18\x03 \x01(\tR\x06bootId\x124\n" +
-	"\x04node\x18\x04 \x01(\v2 .flotilla.internal.v1.NodeRecordR\x04node\"\xbc\x06\n" +
+	"\x04node\x18\x04 \x01(\v2 .flotilla.internal.v1.NodeRecordR\x04node\"\xaf\x06\n" +
 	"\rHelloResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
@@ -1825,17 +1880,20 @@ const file_flotilla_internal_v1_membership_proto_rawDesc = "" +
 	"\x04seen\x18\t \x03(\v2-.flotilla.internal.v1.HelloResponse.SeenEntryR\x04seen\x12\x16\n" +
 	"\x06shards\x18\n" +
 	" \x03(\x04R\x06shards\x122\n" +
-	"\x15encrypted_join_secret\x18\v \x01(\fR\x13encryptedJoinSecret\x12K\n" +
-	"\blog_ends\x18\f \x03(\v20.flotilla.internal.v1.HelloResponse.LogEndsEntryR\alogEnds\x1aW\n" +
+	"\x15encrypted_join_secret\x18\v \x01(\fR\x13encryptedJoinSecret\x12A\n" +
+	"\x04logs\x18\f \x03(\v2-.flotilla.internal.v1.HelloResponse.LogsEntryR\x04logs\x1aW\n" +
 	"\vMemoryEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x122\n" +
 	"\x05value\x18\x02 \x01(\x0e2\x1c.flotilla.internal.v1.MemoryR\x05value:\x028\x01\x1aY\n" +
 	"\tSeenEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x126\n" +
-	"\x05value\x18\x02 \x01(\v2 .flotilla.internal.v1.NodeRecordR\x05value:\x028\x01\x1a]\n" +
-	"\fLogEndsEntry\x12\x10\n" +
+	"\x05value\x18\x02 \x01(\v2 .flotilla.internal.v1.NodeRecordR\x05value:\x028\x01\x1aZ\n" +
+	"\tLogsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x127\n" +
-	"\x05value\x18\x02 \x01(\v2!.flotilla.internal.v1.LogPositionR\x05value:\x028\x01\"7\n" +
+	"\x05value\x18\x02 \x01(\v2!.flotilla.internal.v1.LogProgressR\x05value:\x028\x01\"\x7f\n" +
+	"\vLogProgress\x123\n" +
+	"\x03end\x18\x01 \x01(\v2!.flotilla.internal.v1.LogPositionR\x03end\x12;\n" +
+	"\aapplied\x18\x02 \x01(\v2!.flotilla.internal.v1.LogPositionR\aapplied\"7\n" +
 	"\vLogPosition\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\"\x86\x04\n" +
@@ -2008,72 +2066,75 @@ func file_flotilla_internal_v1_membership_proto_rawDescGZIP() []byte {
 }
 
 var file_flotilla_internal_v1_membership_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_flotilla_internal_v1_membership_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
+var file_flotilla_internal_v1_membership_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
 var file_flotilla_internal_v1_membership_proto_goTypes = []any{
 	(Memory)(0),                // 0: flotilla.internal.v1.Memory
 	(*HelloRequest)(nil),       // 1: flotilla.internal.v1.HelloRequest
 	(*HelloResponse)(nil),      // 2: flotilla.internal.v1.HelloResponse
-	(*LogPosition)(nil),        // 3: flotilla.internal.v1.LogPosition
-	(*Directory)(nil),          // 4: flotilla.internal.v1.Directory
-	(*GatherRequest)(nil),      // 5: flotilla.internal.v1.GatherRequest
-	(*GatherResponse)(nil),     // 6: flotilla.internal.v1.GatherResponse
-	(*LoadRequest)(nil),        // 7: flotilla.internal.v1.LoadRequest
-	(*LoadResponse)(nil),       // 8: flotilla.internal.v1.LoadResponse
-	(*TenantSize)(nil),         // 9: flotilla.internal.v1.TenantSize
-	(*DiskShortage)(nil),       // 10: flotilla.internal.v1.DiskShortage
-	(*RestrainedTenant)(nil),   // 11: flotilla.internal.v1.RestrainedTenant
-	(*NodeHealth)(nil),         // 12: flotilla.internal.v1.NodeHealth
-	(*ReplicaHealth)(nil),      // 13: flotilla.internal.v1.ReplicaHealth
-	(*BackupHealth)(nil),       // 14: flotilla.internal.v1.BackupHealth
-	(*CallCounts)(nil),         // 15: flotilla.internal.v1.CallCounts
-	(*ReplicaLoad)(nil),        // 16: flotilla.internal.v1.ReplicaLoad
-	(*NamespaceLoad)(nil),      // 17: flotilla.internal.v1.NamespaceLoad
-	(*ShortenLogRequest)(nil),  // 18: flotilla.internal.v1.ShortenLogRequest
-	(*ShortenLogResponse)(nil), // 19: flotilla.internal.v1.ShortenLogResponse
-	nil,                        // 20: flotilla.internal.v1.HelloResponse.MemoryEntry
-	nil,                        // 21: flotilla.internal.v1.HelloResponse.SeenEntry
-	nil,                        // 22: flotilla.internal.v1.HelloResponse.LogEndsEntry
-	nil,                        // 23: flotilla.internal.v1.Directory.NodesEntry
-	nil,                        // 24: flotilla.internal.v1.Directory.PlacementsEntry
-	nil,                        // 25: flotilla.internal.v1.LoadResponse.RoundTripMicrosEntry
-	nil,                        // 26: flotilla.internal.v1.CallCounts.ByShardEntry
-	(*NodeRecord)(nil),         // 27: flotilla.internal.v1.NodeRecord
-	(*ClusterRecord)(nil),      // 28: flotilla.internal.v1.ClusterRecord
-	(*RevocationsRecord)(nil),  // 29: flotilla.internal.v1.RevocationsRecord
-	(*PlacementRecord)(nil),    // 30: flotilla.internal.v1.PlacementRecord
+	(*LogProgress)(nil),        // 3: flotilla.internal.v1.LogProgress
+	(*LogPosition)(nil),        // 4: flotilla.internal.v1.LogPosition
+	(*Directory)(nil),          // 5: flotilla.internal.v1.Directory
+	(*GatherRequest)(nil),      // 6: flotilla.internal.v1.GatherRequest
+	(*GatherResponse)(nil),     // 7: flotilla.internal.v1.GatherResponse
+	(*LoadRequest)(nil),        // 8: flotilla.internal.v1.LoadRequest
+	(*LoadResponse)(nil),       // 9: flotilla.internal.v1.LoadResponse
+	(*TenantSize)(nil),         // 10: flotilla.internal.v1.TenantSize
+	(*DiskShortage)(nil),       // 11: flotilla.internal.v1.DiskShortage
+	(*RestrainedTenant)(nil),   // 12: flotilla.internal.v1.RestrainedTenant
+	(*NodeHealth)(nil),         // 13: flotilla.internal.v1.NodeHealth
+	(*ReplicaHealth)(nil),      // 14: flotilla.internal.v1.ReplicaHealth
+	(*BackupHealth)(nil),       // 15: flotilla.internal.v1.BackupHealth
+	(*CallCounts)(nil),         // 16: flotilla.internal.v1.CallCounts
+	(*ReplicaLoad)(nil),        // 17: flotilla.internal.v1.ReplicaLoad
+	(*NamespaceLoad)(nil),      // 18: flotilla.internal.v1.NamespaceLoad
+	(*ShortenLogRequest)(nil),  // 19: flotilla.internal.v1.ShortenLogRequest
+	(*ShortenLogResponse)(nil), // 20: flotilla.internal.v1.ShortenLogResponse
+	nil,                        // 21: flotilla.internal.v1.HelloResponse.MemoryEntry
+	nil,                        // 22: flotilla.internal.v1.HelloResponse.SeenEntry
+	nil,                        // 23: flotilla.internal.v1.HelloResponse.LogsEntry
+	nil,                        // 24: flotilla.internal.v1.Directory.NodesEntry
+	nil,                        // 25: flotilla.internal.v1.Directory.PlacementsEntry
+	nil,                        // 26: flotilla.internal.v1.LoadResponse.RoundTripMicrosEntry
+	nil,                        // 27: flotilla.internal.v1.CallCounts.ByShardEntry
+	(*NodeRecord)(nil),         // 28: flotilla.internal.v1.NodeRecord
+	(*ClusterRecord)(nil),      // 29: flotilla.internal.v1.ClusterRecord
+	(*RevocationsRecord)(nil),  // 30: flotilla.internal.v1.RevocationsRecord
+	(*PlacementRecord)(nil),    // 31: flotilla.internal.v1.PlacementRecord
 }
 var file_flotilla_internal_v1_membership_proto_depIdxs = []int32{
-	27, // 0: flotilla.internal.v1.HelloRequest.node:type_name -> flotilla.internal.v1.NodeRecord
-	4,  // 1: flotilla.internal.v1.HelloResponse.directory:type_name -> flotilla.internal.v1.Directory
-	27, // 2: flotilla.internal.v1.HelloResponse.node:type_name -> flotilla.internal.v1.NodeRecord
-	20, // 3: flotilla.internal.v1.HelloResponse.memory:type_name -> flotilla.internal.v1.HelloResponse.MemoryEntry
-	21, // 4: flotilla.internal.v1.HelloResponse.seen:type_name -> flotilla.internal.v1.HelloResponse.SeenEntry
-	22, // 5: flotilla.internal.v1.HelloResponse.log_ends:type_name -> flotilla.internal.v1.HelloResponse.LogEndsEntry
-	23, // 6: flotilla.internal.v1.Directory.nodes:type_name -> flotilla.internal.v1.Directory.NodesEntry
-	24, // 7: flotilla.internal.v1.Directory.placements:type_name -> flotilla.internal.v1.Directory.PlacementsEntry
-	28, // 8: flotilla.internal.v1.Directory.cluster:type_name -> flotilla.internal.v1.ClusterRecord
-	29, // 9: flotilla.internal.v1.Directory.revocations:type_name -> flotilla.internal.v1.RevocationsRecord
-	16, // 10: flotilla.internal.v1.LoadResponse.replicas:type_name -> flotilla.internal.v1.ReplicaLoad
-	15, // 11: flotilla.internal.v1.LoadResponse.calls:type_name -> flotilla.internal.v1.CallCounts
-	25, // 12: flotilla.internal.v1.LoadResponse.round_trip_micros:type_name -> flotilla.internal.v1.LoadResponse.RoundTripMicrosEntry
-	12, // 13: flotilla.internal.v1.LoadResponse.health:type_name -> flotilla.internal.v1.NodeHealth
-	9,  // 14: flotilla.internal.v1.LoadResponse.tenants:type_name -> flotilla.internal.v1.TenantSize
-	10, // 15: flotilla.internal.v1.LoadResponse.shortage:type_name -> flotilla.internal.v1.DiskShortage
-	13, // 16: flotilla.internal.v1.NodeHealth.replicas:type_name -> flotilla.internal.v1.ReplicaHealth
-	14, // 17: flotilla.internal.v1.NodeHealth.backup:type_name -> flotilla.internal.v1.BackupHealth
-	11, // 18: flotilla.internal.v1.NodeHealth.restrained:type_name -> flotilla.internal.v1.RestrainedTenant
-	26, // 19: flotilla.internal.v1.CallCounts.by_shard:type_name -> flotilla.internal.v1.CallCounts.ByShardEntry
-	17, // 20: flotilla.internal.v1.ReplicaLoad.busiest:type_name -> flotilla.internal.v1.NamespaceLoad
-	0,  // 21: flotilla.internal.v1.HelloResponse.MemoryEntry.value:type_name -> flotilla.internal.v1.Memory
-	27, // 22: flotilla.internal.v1.HelloResponse.SeenEntry.value:type_name -> flotilla.internal.v1.NodeRecord
-	3,  // 23: flotilla.internal.v1.HelloResponse.LogEndsEntry.value:type_name -> flotilla.internal.v1.LogPosition
-	27, // 24: flotilla.internal.v1.Directory.NodesEntry.value:type_name -> flotilla.internal.v1.NodeRecord
-	30, // 25: flotilla.internal.v1.Directory.PlacementsEntry.value:type_name -> flotilla.internal.v1.PlacementRecord
-	26, // [26:26] is the sub-list for method output_type
-	26, // [26:26] is the sub-list for method input_type
-	26, // [26:26] is the sub-list for extension type_name
-	26, // [26:26] is the sub-list for extension extendee
-	0,  // [0:26] is the sub-list for field type_name
+	28, // 0: flotilla.internal.v1.HelloRequest.node:type_name -> flotilla.internal.v1.NodeRecord
+	5,  // 1: flotilla.internal.v1.HelloResponse.directory:type_name -> flotilla.internal.v1.Directory
+	28, // 2: flotilla.internal.v1.HelloResponse.node:type_name -> flotilla.internal.v1.NodeRecord
+	21, // 3: flotilla.internal.v1.HelloResponse.memory:type_name -> flotilla.internal.v1.HelloResponse.MemoryEntry
+	22, // 4: flotilla.internal.v1.HelloResponse.seen:type_name -> flotilla.internal.v1.HelloResponse.SeenEntry
+	23, // 5: flotilla.internal.v1.HelloResponse.logs:type_name -> flotilla.internal.v1.HelloResponse.LogsEntry
+	4,  // 6: flotilla.internal.v1.LogProgress.end:type_name -> flotilla.internal.v1.LogPosition
+	4,  // 7: flotilla.internal.v1.LogProgress.applied:type_name -> flotilla.internal.v1.LogPosition
+	24, // 8: flotilla.internal.v1.Directory.nodes:type_name -> flotilla.internal.v1.Directory.NodesEntry
+	25, // 9: flotilla.internal.v1.Directory.placements:type_name -> flotilla.internal.v1.Directory.PlacementsEntry
+	29, // 10: flotilla.internal.v1.Directory.cluster:type_name -> flotilla.internal.v1.ClusterRecord
+	30, // 11: flotilla.internal.v1.Directory.revocations:type_name -> flotilla.internal.v1.RevocationsRecord
+	17, // 12: flotilla.internal.v1.LoadResponse.replicas:type_name -> flotilla.internal.v1.ReplicaLoad
+	16, // 13: flotilla.internal.v1.LoadResponse.calls:type_name -> flotilla.internal.v1.CallCounts
+	26, // 14: flotilla.internal.v1.LoadResponse.round_trip_micros:type_name -> flotilla.internal.v1.LoadResponse.RoundTripMicrosEntry
+	13, // 15: flotilla.internal.v1.LoadResponse.health:type_name -> flotilla.internal.v1.NodeHealth
+	10, // 16: flotilla.internal.v1.LoadResponse.tenants:type_name -> flotilla.internal.v1.TenantSize
+	11, // 17: flotilla.internal.v1.LoadResponse.shortage:type_name -> flotilla.internal.v1.DiskShortage
+	14, // 18: flotilla.internal.v1.NodeHealth.replicas:type_name -> flotilla.internal.v1.ReplicaHealth
+	15, // 19: flotilla.internal.v1.NodeHealth.backup:type_name -> flotilla.internal.v1.BackupHealth
+	12, // 20: flotilla.internal.v1.NodeHealth.restrained:type_name -> flotilla.internal.v1.RestrainedTenant
+	27, // 21: flotilla.internal.v1.CallCounts.by_shard:type_name -> flotilla.internal.v1.CallCounts.ByShardEntry
+	18, // 22: flotilla.internal.v1.ReplicaLoad.busiest:type_name -> flotilla.internal.v1.NamespaceLoad
+	0,  // 23: flotilla.internal.v1.HelloResponse.MemoryEntry.value:type_name -> flotilla.internal.v1.Memory
+	28, // 24: flotilla.internal.v1.HelloResponse.SeenEntry.value:type_name -> flotilla.internal.v1.NodeRecord
+	3,  // 25: flotilla.internal.v1.HelloResponse.LogsEntry.value:type_name -> flotilla.internal.v1.LogProgress
+	28, // 26: flotilla.internal.v1.Directory.NodesEntry.value:type_name -> flotilla.internal.v1.NodeRecord
+	31, // 27: flotilla.internal.v1.Directory.PlacementsEntry.value:type_name -> flotilla.internal.v1.PlacementRecord
+	28, // [28:28] is the sub-list for method output_type
+	28, // [28:28] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_flotilla_internal_v1_membership_proto_init() }
@@ -2089,7 +2150,7 @@ func file_flotilla_internal_v1_membership_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flotilla_internal_v1_membership_proto_rawDesc), len(file_flotilla_internal_v1_membership_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   26,
+			NumMessages:   27,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -74,6 +74,15 @@ func (l *Log) CommitAtStart() uint64 {
 // Term returns the term of an entry.
 func (l *Log) Term(index uint64) (uint64, error) { return l.reader.Term(index) }
 
+// Position returns the term and index of an entry, or zero if the log lacks it.
+func (l *Log) Position(index uint64) shards.LogPosition {
+	term, err := l.Term(index)
+	if err != nil {
+		return shards.LogPosition{}
+	}
+	return shards.LogPosition{Term: term, Index: index}
+}
+
 // A Replay describes how far a restarted replica must get before it has replayed all committed entries in its log. The applied
 // index alone does not show this: the state may already be on disk, while the engine is still rebuilding the membership from the
 // log.
