@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/flotillakv/flotilla/internal/testkit/fakeclock"
@@ -216,8 +217,11 @@ func TestRestoringAllNodesInvalidatesTokensAndReceipts(t *testing.T) {
 					startTogether(t, c.Nodes[:2], flags...)
 					c.Nodes[2].Launch(t, flags...)
 					c.Nodes[2].WaitReady(t)
+					// The node is ready before placement replaces its replicas.
+					require.EventuallyWithT(t, func(t *assert.CollectT) {
+						assert.Regexp(t, "flotilla_set_aside_replicas [1-9]", opsPage(c, 2, "/metrics"))
+					}, replicatedMax, 100*time.Millisecond)
 					c.WaitReplicated(t, 2, 3, replicatedMax)
-					require.Regexp(t, "flotilla_set_aside_replicas [1-9]", opsPage(c, 2, "/metrics"))
 				case it.staggered: // the two older copies must not elect a leader without the newest
 					for _, node := range c.Nodes[:2] {
 						node.Launch(t, flags...)
