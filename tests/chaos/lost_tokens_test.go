@@ -4,11 +4,11 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/flotillakv/flotilla/internal/testkit/fakeclock"
@@ -218,9 +218,8 @@ func TestRestoringAllNodesInvalidatesTokensAndReceipts(t *testing.T) {
 					c.Nodes[2].Launch(t, flags...)
 					c.Nodes[2].WaitReady(t)
 					// The node is ready before placement replaces its replicas.
-					require.EventuallyWithT(t, func(t *assert.CollectT) {
-						assert.Regexp(t, "flotilla_set_aside_replicas [1-9]", opsPage(c, 2, "/metrics"))
-					}, replicatedMax, 100*time.Millisecond)
+					setAside := regexp.MustCompile("flotilla_set_aside_replicas [1-9]")
+					require.Eventually(t, func() bool { return setAside.MatchString(opsPage(c, 2, "/metrics")) }, replicatedMax, 100*time.Millisecond)
 					c.WaitReplicated(t, 2, 3, replicatedMax)
 				case it.staggered: // the two older copies must not elect a leader without the newest
 					for _, node := range c.Nodes[:2] {
