@@ -61,14 +61,22 @@ func (r *run) awaitMetric(t *testing.T, node int, name string, want float64) {
 	}, settled, 250*time.Millisecond, "%s of %s is not %v", name, nodeName(node), want)
 }
 
+// transferMax is how long kill waits for the victim to become a leader.
+const transferMax = 30 * time.Second
+
 // kill sends SIGKILL to the victim node and restarts it.
 func (r *run) kill(t *testing.T, round int) {
 	t.Helper()
 	// Try to make the victim node a leader first, because killing a leader is the harder case. The placement controller may reject the
-	// leadership transfer if that node is busier than the others.
-	shard := strconv.Itoa(1 + round%3)
-	if result := r.Operate(t, 0, "placement", "transfer-leader", shard, nodeName(victim), "--wait", "--ca-file", filepath.Join(r.certs, "ca.crt")); result.Code != 0 {
-		t.Logf("%s is not made the leader of shard %s: %s", nodeName(victim), shard, result.Stderr)
+	// leadership transfer if that node is busier than the others. It may also assign another leader before the transfer has happened,
+	// and --wait would then block for five minutes.
+	shard := uint64(1 + round%3)
+	if result := r.Operate(t, 0, "placement", "transfer-leader", fmt.Sprint(shard), nodeName(victim), "--ca-file", filepath.Join(r.certs, "ca.crt")); result.Code != 0 {
+		t.Logf("%s is not made the leader of shard %d: %s", nodeName(victim), shard, result.Stderr)
+	} else {
+		for began := time.Now(); r.Leader(shard) != victim && time.Since(began) < transferMax; {
+			<-time.After(250 * time.Millisecond)
+		}
 	}
 	t.Logf("%s is killed while it leads %.0f shards", nodeName(victim), metrics(t.Context(), r.Cluster, victim)["flotilla_shard_is_leader"])
 	r.Nodes[victim].Kill(t)
