@@ -154,10 +154,11 @@ func TestDebianPackageLifecycle(t *testing.T) {
 	d.awaitLog("newer version") // the old version detects the newer data and leaves it unchanged
 	require.Equal(t, "hello", d.run("dpkg -i /root/new.deb >/dev/null; systemctl restart flotilla; "+ready+" >/dev/null 2>&1; "+as+"flotilla kv get greeting"))
 
-	t.Log("removing stops the node, and purging keeps only its data")
+	t.Log("removing stops the node, and purging keeps only its data and its join secret")
 	d.run("dpkg --remove flotilla")
 	require.Equal(t, "0", d.run(pid))
-	require.Contains(t, d.run("dpkg --purge flotilla"), "Kept the files in /var/lib/flotilla, and")
-	d.run("rm -r /var/lib/flotilla; userdel flotilla")
+	require.Contains(t, d.run("dpkg --purge flotilla"), "Kept the files in /var/lib/flotilla /etc/flotilla, and")
+	require.Equal(t, "join.secret", d.run("ls -A /etc/flotilla"))
+	d.run("rm -r /var/lib/flotilla /etc/flotilla; userdel flotilla")
 	require.Empty(t, d.files())
 }
