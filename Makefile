@@ -470,7 +470,7 @@ cross-compile: ## Compile the binary and the Terraform provider for all PLATFORM
 release-binary: ## Build only the release's flotilla binary for this machine, in bin/release-binary
 	cd ops/release && GOTOOLCHAIN=$(RELEASE_GO) $(GO) run . -binary-only $(CURDIR)/bin/release-binary
 
-# Calls that were sampled only once (10 ms) are noise. The compiler flag must match shortNames in ops/release/source.go.
+# Calls that were sampled only once (10 ms) are noise. The compiler flag must match shortNames in ops/release/size.go.
 .PHONY: hot-calls
 hot-calls: ## Profile the server under load, and list the calls that release builds optimize in ops/release/hot_calls.txt
 	CGO_ENABLED=0 $(GO) build -gcflags=all=-d=maxshapelen=64 -o $(PROGRAM) ./ops/cmd/flotilla

@@ -98,12 +98,8 @@ func goEnv(more ...string) []string {
 }
 
 func (s *source) linkFlags() string {
-	return "-ldflags=-s -w -buildid= -X " + module + "/ops/version.released=" + s.commit
+	return "-ldflags=-s -w -buildid= " + denseFunctions + " -X " + module + "/ops/version.released=" + s.commit
 }
-
-// shortNames makes the compiler hash long type arguments in the names of generic functions. Such a name otherwise lists every field
-// of a protobuf message. `make hot-calls` must use the same value, so that the names in its profile match.
-const shortNames = "-gcflags=all=-d=maxshapelen=64"
 
 // compile builds the packages that match a pattern. out is a file, or a directory that ends with a slash.
 func (s *source) compile(ctx context.Context, env []string, pattern, out string) error {
@@ -111,7 +107,8 @@ func (s *source) compile(ctx context.Context, env []string, pattern, out string)
 	if err != nil {
 		return err
 	}
-	_, err = output(ctx, s.root, env, "go", "build", pgo, shortNames, s.linkFlags(), "-o", out, pattern)
+	args := slices.Concat([]string{"build", pgo}, compilerFlags(), []string{s.linkFlags(), "-o", out, pattern})
+	_, err = output(ctx, s.root, env, "go", args...)
 	return err
 }
 
