@@ -4,8 +4,8 @@
 // Each test gets its own process, because those libraries pool channels globally, and a channel belongs to the
 // synctest bubble that created it. Other tests can call synctest.Test directly.
 //
-// A loop that never waits stops the clock, and so does waiting for a sync.Mutex or a real socket. In the last two
-// cases the test fails with the stacks of the waiting goroutines. See ops/decisions/0011.
+// A loop that never waits stops the clock, and so does waiting for a sync.Mutex or a real socket. The test then
+// fails with the stacks of the goroutines. See ops/decisions/0011.
 package fakeclock
 
 import (
@@ -25,8 +25,8 @@ import (
 // childVariable holds the name of the test that a child process runs.
 const childVariable = "FLOTILLA_INPROCESS_TEST"
 
-// childTimeout ends a busy loop with a stack dump, however long the whole run may take.
-const childTimeout = 10 * time.Minute
+// cpuTimeMax ends a busy loop, however long the whole run may take. A limit on elapsed time would depend on the machine's load.
+const cpuTimeMax = 10 * time.Minute
 
 // Test runs a test on the fake clock, in parallel with others. The test cannot call t.Run or t.Parallel, but Test can be
 // called in a subtest. Code outside the call runs in both processes.
@@ -74,7 +74,7 @@ func runChild(t *testing.T) {
 		args = append(args, "-test.gocoverdir="+dir)
 	}
 	if deadline, ok := t.Deadline(); ok { // the child times out first, because its stacks show the cause
-		args = append(args, "-test.timeout="+min(time.Until(deadline)*9/10, childTimeout).String())
+		args = append(args, "-test.timeout="+(time.Until(deadline)*9/10).String())
 	}
 	self, err := os.Executable()
 	require.NoError(t, err)
@@ -96,7 +96,7 @@ func runChild(t *testing.T) {
 func runBubble(t *testing.T, start time.Time, test func(t *testing.T)) {
 	t.Helper()
 	go exitWithParent()
-	defer watchForStalls()()
+	defer watchForStalls(cpuTimeMax)()
 	synctest.Test(t, func(t *testing.T) {
 		<-time.After(time.Until(start))                 // the fake clock starts in 2000
 		t.Cleanup(func() { <-time.After(time.Minute) }) // a goroutine that is left after this has leaked, and fails the test

@@ -19,8 +19,8 @@ var (
 )
 
 // watchForStalls exits the process if the bubble can make no progress: none of its goroutines runs, but some wait in a way
-// that stops the fake clock. It looks at goroutine states and not at elapsed time, so load cannot trigger it.
-func watchForStalls() (stop func()) {
+// that stops the fake clock. It also exits once the process has used cpuLimit. It never looks at elapsed time, so load cannot trigger it.
+func watchForStalls(cpuLimit time.Duration) (stop func()) {
 	done := make(chan struct{})
 	go func() {
 		for stalled := 0; ; {
@@ -30,12 +30,15 @@ func watchForStalls() (stop func()) {
 				return
 			case <-time.After(stallCheckInterval):
 			}
+			if cpuTime() > cpuLimit {
+				fmt.Fprintf(os.Stderr, "The test has used more than %s of CPU time. All goroutines:\n\n%s\n", cpuLimit, allStacks())
+				os.Exit(1)
+			}
 			if cpuTime()-before > stallCheckInterval/100 { // it makes progress, and stacks are expensive
 				stalled = 0
 				continue
 			}
-			stacks := make([]byte, 32<<20)
-			all := stacks[:runtime.Stack(stacks, true)]
+			all := allStacks()
 			if stalled++; busy.Match(all) {
 				stalled = 0
 			}
@@ -52,6 +55,11 @@ func watchForStalls() (stop func()) {
 		}
 	}()
 	return func() { close(done) }
+}
+
+func allStacks() []byte {
+	stacks := make([]byte, 32<<20)
+	return stacks[:runtime.Stack(stacks, true)]
 }
 
 func cpuTime() time.Duration {
