@@ -1,6 +1,6 @@
 // Measures how much CPU time open console tabs use on a node.
 import assert from "node:assert/strict";
-import type { Page } from "playwright-core";
+import type { CDPSession, Page } from "playwright-core";
 import type { Cluster } from "./cluster.js";
 
 export interface CostOptions {
@@ -18,6 +18,14 @@ export interface Cost {
   readonly perTab: number;
 }
 
+/** pause waits until the tab has stopped. The command returns earlier, while the tab's latest requests may not have been reported yet. */
+async function pause(session: CDPSession): Promise<void> {
+  const paused = new Promise((resolve) => session.once("Debugger.paused", resolve));
+  await session.send("Debugger.enable");
+  await session.send("Debugger.pause");
+  await paused;
+}
+
 /**
  * cpuCost measures the CPU usage that the tabs cause on the first node. A node's own usage drifts by more than a tab costs, especially
  * after it has started. To cancel that out, the tabs alternate between running and being paused in the debugger.
@@ -29,9 +37,6 @@ export async function cpuCost(of: Cluster, tabs: readonly Page[], { rounds, peri
     tab.on("request", () => requests++);
   }
   const measure = async (paused: boolean) => {
-    for (const command of paused ? (["Debugger.enable", "Debugger.pause"] as const) : (["Debugger.disable"] as const)) {
-      await Promise.all(debuggers.map((session) => session.send(command)));
-    }
     requests = 0;
     const percent = await of.node(0).percentOfCore(period);
     assert.ok(
@@ -42,7 +47,11 @@ export async function cpuCost(of: Cluster, tabs: readonly Page[], { rounds, peri
   };
   let [running, baseline] = [0, 0];
   for (let round = 0; round < rounds; round++) {
-    const [first, second, third, fourth] = [await measure(false), await measure(true), await measure(true), await measure(false)];
+    const first = await measure(false);
+    await Promise.all(debuggers.map(pause));
+    const [second, third] = [await measure(true), await measure(true)];
+    await Promise.all(debuggers.map((session) => session.send("Debugger.disable")));
+    const fourth = await measure(false);
     running += (first + fourth) / 2 / rounds;
     baseline += (second + third) / 2 / rounds;
   }
