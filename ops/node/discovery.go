@@ -21,15 +21,14 @@ type discovery struct {
 	clocks  *clockMonitor
 	storage *storage
 
-	startup *startupServer // nil without BootstrapExpect
+	startup *startupServer
 }
 
 // start opens and locks the data directory. If the directory is new, it first finds the cluster to join.
 func (d *discovery) start(ctx context.Context) (func() error, error) {
-	if d.cfg.BootstrapExpect > 0 {
-		d.startup = newStartupServer(ctx, d.cfg.Name, d.bootID, d.ports.open, d.peers.auth.policy)
-		defer d.startup.close()
-	}
+	// The addresses that the node checks include its own. Without a server, each such call would time out, while clients wait on the open ports.
+	d.startup = newStartupServer(ctx, d.cfg.Name, d.bootID, d.ports.open, d.peers.auth.policy)
+	defer d.startup.close()
 	return d.openDataDir(ctx)
 }
 
