@@ -146,7 +146,7 @@ func loadCA(caFile string) (*tls.Config, error) {
 	if err != nil {
 		return nil, exit.Usagef("--ca-file: %w", err)
 	}
-	cfg := &tls.Config{RootCAs: x509.NewCertPool(), MinVersion: tls.VersionTLS13}
+	cfg := &tls.Config{RootCAs: x509.NewCertPool(), MinVersion: tls.VersionTLS12}
 	if !cfg.RootCAs.AppendCertsFromPEM(authority) {
 		return nil, exit.Usagef("--ca-file: %s contains no PEM certificate", caFile)
 	}
