@@ -23,8 +23,8 @@ func TestPutWithIgnoreValueCountsTheStoredValueTowardTheByteRateLimit(t *testing
 		setLimits(t, c, "requests_per_second=1000", fmt.Sprint("bytes_per_second=", rate), fmt.Sprint("bytes_burst=", size))
 		waitLimited(t, c, 1000)
 		for _, client := range nodeClients(c) {
-			accepted := 0
-			for range 100 { // runs for ten seconds
+			accepted, began := 0, time.Now()
+			for range 100 {
 				<-time.After(100 * time.Millisecond)
 				if _, err := client.Put(t.Context(), &flotillav1.PutRequest{Key: []byte("large"), IgnoreValue: true}); err == nil {
 					accepted++
@@ -32,7 +32,7 @@ func TestPutWithIgnoreValueCountsTheStoredValueTowardTheByteRateLimit(t *testing
 					require.Equal(t, connect.CodeResourceExhausted, connect.CodeOf(err), err)
 				}
 			}
-			require.InDelta(t, 10*rate/size, accepted, 4)
+			require.InDelta(t, time.Since(began).Seconds()*rate/size, accepted, 4)
 			_, err = client.Put(t.Context(), &flotillav1.PutRequest{Key: []byte("small")})
 			require.NoError(t, err)
 		}

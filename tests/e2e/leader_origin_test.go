@@ -1,6 +1,8 @@
 package e2e
 
 import (
+	"errors"
+	"sync"
 	"testing"
 	"time"
 
@@ -26,9 +28,14 @@ func TestLeadershipMovesToTheNodeThatReceivesTheWrites(t *testing.T) {
 		ctx := withToken(t.Context(), "token", c.Info.APIKey)
 		var err error
 		require.Eventually(t, func() bool {
-			for i := 0; i < 20 && err == nil; i++ {
-				_, err = kv.Put(ctx, &pb.PutRequest{Key: []byte("k")})
+			// A node must receive 20 calls per second. The rate of sequential calls would depend on their latency.
+			errs := make([]error, 100)
+			var puts sync.WaitGroup
+			for i := range errs {
+				puts.Go(func() { _, errs[i] = kv.Put(ctx, &pb.PutRequest{Key: []byte("k")}) })
 			}
+			puts.Wait()
+			err = errors.Join(errs...)
 			return err != nil || c.Leader(shard) == origin && balanced()
 		}, time.Minute, 500*time.Millisecond)
 		require.NoError(t, err)
