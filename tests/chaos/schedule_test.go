@@ -47,8 +47,12 @@ func TestEachScheduledTimeProducesOneMessageDespiteLeaderKills(t *testing.T) {
 
 		consuming, stop := context.WithCancel(t.Context())
 		defer stop()
+		type run struct {
+			id   uint64
+			sent time.Time
+		}
 		var mu sync.Mutex
-		due := make(map[string]map[string]uint64) // message IDs by schedule and scheduled time
+		due := make(map[string]map[string]run) // by schedule and scheduled time
 		var consumers sync.WaitGroup
 		for i := range c.Nodes {
 			consumers.Go(func() {
@@ -57,12 +61,12 @@ func TestEachScheduledTimeProducesOneMessageDespiteLeaderKills(t *testing.T) {
 					mu.Lock()
 					defer mu.Unlock()
 					if due[schedule] == nil {
-						due[schedule] = make(map[string]uint64)
+						due[schedule] = make(map[string]run)
 					}
-					if other, ok := due[schedule][at]; ok && other != m.ID { // the same ID would only be a redelivery
-						t.Errorf("schedule %s has the messages %d and %d for %s", schedule, other, m.ID, at)
+					if other, ok := due[schedule][at]; ok && other.id != m.ID { // the same ID would only be a redelivery
+						t.Errorf("schedule %s has the messages %d and %d for %s", schedule, other.id, m.ID, at)
 					}
-					due[schedule][at] = m.ID
+					due[schedule][at] = run{m.ID, m.SentAt}
 					return nil
 				}, &flotilla.ConsumeOptions{Concurrency: 200})
 				if err != nil {
@@ -94,15 +98,13 @@ func TestEachScheduledTimeProducesOneMessageDespiteLeaderKills(t *testing.T) {
 		require.Len(t, due, schedules)
 		for schedule, times := range due {
 			var until time.Time
-			sorted := slices.Sorted(maps.Keys(times))
-			for i, text := range sorted {
+			for i, text := range slices.Sorted(maps.Keys(times)) {
 				at, err := time.Parse(time.RFC3339, text)
 				require.NoError(t, err)
 				if i > 0 && at.Sub(until) != time.Second {
-					// An overloaded shard can miss more runs than the schedule's CatchUp setting allows. It then enqueues messages only
-					// for the newest runs, up to that limit.
-					last := at.Add(time.Duration(all-1) * time.Second).Format(time.RFC3339)
-					require.True(t, i+all <= len(sorted) && sorted[i+all-1] == last, "schedule %s has missed the times between %s and %s", schedule, until, at)
+					// An overloaded shard skips the times that are older than the newest CatchUp times. The next run is then that late.
+					require.GreaterOrEqual(t, times[text].sent.Sub(at), time.Duration(all-1)*time.Second,
+						"schedule %s has missed the times between %s and %s", schedule, until, at)
 				}
 				until = at
 			}
