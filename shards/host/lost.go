@@ -2,6 +2,7 @@ package host
 
 import (
 	"context"
+	"time"
 
 	"github.com/flotillakv/flotilla/shards"
 	"github.com/flotillakv/flotilla/shards/host/internal/engine"
@@ -15,6 +16,13 @@ import (
 // has acknowledged. If the replica's log ends before that index, dragonboat would panic, and would do so again after every
 // restart. The host therefore drops the heartbeat, and stops the replica permanently. Placement then adds a replacement with a
 // new replica ID.
+//
+// A replacement requires a quorum. If a majority was restored, stopping those replicas would halt the shard. A replica therefore
+// first ignores all messages for a while, as if its node had started later. A leader without a quorum steps down in that time.
+// The next leader assumes nothing about the other logs, and sends the missing entries (M6 of package rollback ensures that it has them).
+
+// silentTimeouts is how long that silence lasts, in election timeouts. A leader without a quorum steps down within two.
+const silentTimeouts = 3
 
 // rejects implements engine.Hooks.Rejects, which decides whether an incoming Raft message is dropped. It also passes each
 // accepted message to the components that track the leader and the shard clock.
@@ -23,7 +31,8 @@ func (su *supervisor) rejects(m engine.Message) bool {
 	if s == nil {
 		return false
 	}
-	if su.isLost(s, m.From) {
+	silentUntil := s.silentUntil.Load()
+	if su.isLost(s, m.From) || silentUntil != nil && time.Now().Before(*silentUntil) {
 		return true
 	}
 	status, log := s.status(), s.log.Load()
@@ -46,7 +55,9 @@ func (su *supervisor) rejects(m engine.Message) bool {
 		return false
 	}
 
-	if s.transition(lifecycle.EntriesMissing) {
+	if silentUntil == nil {
+		s.silentUntil.Store(new(time.Now().Add(silentTimeouts * su.cfg.ElectionTimeout)))
+	} else if s.transition(lifecycle.EntriesMissing) {
 		su.failed <- s
 	}
 	return true

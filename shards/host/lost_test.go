@@ -54,3 +54,42 @@ func TestReplicaFromAnOlderCopyIsRetired(t *testing.T) {
 		require.Equal(t, "newer", g.get(n3, "39"))
 	})
 }
+
+// Both followers are restored so quickly that the leader has not stepped down. Without them, there would be no quorum for a replacement.
+func TestRestoredMajorityCatchesUpFromTheLeaderThatKeptRunning(t *testing.T) {
+	fakeclock.Test(t, func(t *testing.T) {
+		g := newGroup(t, host.Config{})
+		n1, n2, n3 := g.three()
+		followers, replicas := map[string]*host.Host{"02": n2, "03": n3}, map[string]uint64{"02": 2, "03": 3}
+		start := func(name string) {
+			followers[name] = g.start(name)
+			// A node learns this from its peers when it starts.
+			followers[name].RequireLogs(map[shards.ShardID]shards.LogPosition{dataShard: n1.ElectableLogs()[dataShard].Applied})
+			require.NoError(t, followers[name].StartReplica(shards.ReplicaSpec{Shard: dataShard, Replica: replicas[name]}))
+		}
+		copies := t.TempDir()
+		for name := range replicas {
+			g.stop(name)
+			require.NoError(t, os.CopyFS(filepath.Join(copies, name), os.DirFS(g.members[name].dir)))
+			start(name)
+			require.NoError(t, followers[name].Current(g.ctx(), dataShard))
+		}
+		g.put([]*host.Host{n1}, "key", "newer")
+		for _, follower := range followers {
+			require.Equal(t, "newer", g.get(follower, "key"))
+		}
+
+		for name := range replicas {
+			g.stop(name)
+			require.NoError(t, os.RemoveAll(g.members[name].dir))
+			require.NoError(t, os.CopyFS(g.members[name].dir, os.DirFS(filepath.Join(copies, name))))
+		}
+		for name := range replicas {
+			start(name)
+		}
+		for _, follower := range followers {
+			require.Eventually(t, func() bool { return follower.Current(g.ctx(), dataShard) == nil }, waitMax, 10*time.Millisecond)
+			require.Equal(t, "newer", g.get(follower, "key"))
+		}
+	})
+}
