@@ -20,6 +20,8 @@ type discovery struct {
 	peers   *peerClient
 	clocks  *clockMonitor
 	storage *storage
+	// shardPeers returns the addresses of the nodes that have replicas of this node's shards.
+	shardPeers func() []string
 
 	startup *startupServer
 }
@@ -274,9 +276,13 @@ func (d *discovery) checkClone(ctx context.Context) error {
 	}
 	note(d.directory.Records())
 	asked := d.cfg.System.Now()
-	found, _ := d.peers.helloAll(ctx, d.peers.knownAddresses())
-	d.peers.startupResponses = found
+	known := d.peers.knownAddresses()
+	found, _ := d.peers.helloAll(ctx, known)
 	d.clocks.voteOn(found, asked)
+	if len(known) > helloFanOutMax && d.cfg.hosts() { // the sample may lack the node that has a shard's newest log
+		found = append(found, d.peers.helloEach(ctx, d.shardPeers())...)
+	}
+	d.peers.startupResponses = found
 	if err := d.checkGivenUp(found); err != nil {
 		return err
 	}

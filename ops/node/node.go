@@ -73,7 +73,7 @@ func newNode(cfg Config) *Node {
 	n.storage.repair = repair.New(n.storage.repairConfig())
 	n.discovery = &discovery{localNode: local, ports: n.ports, peers: n.peers, clocks: n.clocks, storage: n.storage}
 	n.rollback = rollback.New(n.storage.rollbackConfig())
-	n.storage.lostUpTo = n.rollback.LostUpTo
+	n.storage.lostUpTo, n.discovery.shardPeers = n.rollback.LostUpTo, n.rollback.ShardPeers
 	n.routing = &routing{localNode: local, telemetry: n.telemetry, peers: n.peers, storage: n.storage}
 	n.middleware = &middleware{localNode: local, ports: n.ports, routing: n.routing}
 	n.scrubs = &scrubService{localNode: local, peers: n.peers, storage: n.storage, routing: n.routing}

@@ -158,6 +158,15 @@ func (c *peerClient) helloAll(ctx context.Context, addresses []string) (found []
 	return found, errors.Join(errs...)
 }
 
+// helloEach is like helloAll, but calls every address. A node that does not respond counts as absent.
+func (c *peerClient) helloEach(ctx context.Context, addresses []string) (found []*internalv1.HelloResponse) {
+	for batch := range slices.Chunk(addresses, helloFanOutMax) {
+		responses, _ := c.helloAll(ctx, batch)
+		found = append(found, responses...)
+	}
+	return found
+}
+
 // permanentError makes retry give up.
 type permanentError struct{ err error }
 

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/flotillakv/flotilla/internal/pacing"
@@ -85,7 +84,7 @@ func (r *registration) awaitRollbackCheck(ctx context.Context) error {
 		addresses := r.peers.knownAddresses()
 		found, err := r.peers.helloAll(ctx, addresses)
 		if len(addresses) > helloFanOutMax { // only a sample was called
-			found = append(found, r.helloShardPeers(ctx)...)
+			found = append(found, r.peers.helloEach(ctx, r.rollback.ShardPeers())...)
 		}
 		if err := r.checkGivenUp(found); err != nil {
 			return permanent(err)
@@ -103,7 +102,7 @@ func (r *registration) awaitRollbackCheck(ctx context.Context) error {
 
 // awaitNewerLogs polls other nodes while they have writes that the local replicas lacked at startup.
 func (r *registration) awaitNewerLogs(ctx context.Context) error {
-	r.rollback.AwaitNewerLogs(ctx, func() []*internalv1.HelloResponse { return r.helloShardPeers(ctx) })
+	r.rollback.AwaitNewerLogs(ctx, func() []*internalv1.HelloResponse { return r.peers.helloEach(ctx, r.rollback.ShardPeers()) })
 	return nil
 }
 
@@ -177,7 +176,7 @@ func (r *registration) register(ctx context.Context, timeout time.Duration) erro
 	if err := r.holdUpgrade(ctx, records.Directory.GetCluster()); err != nil {
 		return err
 	}
-	if err := r.rollback.RecordLoss(ctx, r.routing.catalog, func() []*internalv1.HelloResponse { return r.helloShardPeers(ctx) }); err != nil {
+	if err := r.rollback.RecordLoss(ctx, r.routing.catalog, func() []*internalv1.HelloResponse { return r.peers.helloEach(ctx, r.rollback.ShardPeers()) }); err != nil {
 		return err
 	}
 	id := r.dir.Identity()
@@ -193,15 +192,6 @@ func (r *registration) register(ctx context.Context, timeout time.Duration) erro
 		return err
 	}
 	return r.growShards(ctx)
-}
-
-// helloShardPeers returns the responses of the reachable nodes that can tell whether this node's shards continue from copies.
-func (r *registration) helloShardPeers(ctx context.Context) (found []*internalv1.HelloResponse) {
-	for addresses := range slices.Chunk(r.rollback.ShardPeers(), helloFanOutMax) {
-		responses, _ := r.peers.helloAll(ctx, addresses) // a node that does not respond counts as absent
-		found = append(found, responses...)
-	}
-	return found
 }
 
 // holdUpgrade places the hold that --hold-upgrade asks for. It must run before the node records its feature level,

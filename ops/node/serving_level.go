@@ -96,7 +96,6 @@ func (d *discovery) checkHoldBeforeOpening(ctx context.Context, clusterID string
 	if !d.cfg.standalone() {
 		addresses := append([]string(nil), d.cfg.Join...)
 		for _, node := range newest.GetNodes() {
-			// The node's own port is open, but does not respond yet.
 			if node.GetPeerAddress() != "" && node.GetName() != d.cfg.Name && node.GetState() != internalv1.NodeState_NODE_STATE_REMOVED {
 				addresses = append(addresses, node.GetPeerAddress())
 			}

@@ -3,6 +3,7 @@ package chaos
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -68,6 +69,32 @@ func TestClusterContinuesFromTheNewestSnapshotOfRunningNodes(t *testing.T) {
 			})
 		})
 	}
+}
+
+// In a large cluster, a starting node calls only a sample of the known addresses. Here, almost all of them lead to a node without
+// replicas, which confirms the restored nodes and knows nothing about the newer log.
+func TestRestoredNodesFindTheNewestLogAmongManyAddresses(t *testing.T) {
+	inprocess.Test(t, func(t *testing.T) {
+		c := process.NewCluster(t, 3, "--data-shards", "1")
+		c.WaitReplicated(t, 0, 3, replicatedMax)
+		c.Add(t, "--roles", "gateway")
+		restored, join := c.Nodes[1:3], strings.Join(slices.Repeat([]string{c.PeerAddress(3)}, 500), ",")
+		var want []string
+		for round := range 4 {
+			c.WaitReplicated(t, 0, 3, replicatedMax)
+			saved := []func(){snapshotRunning(t, restored[0]), snapshotRunning(t, restored[1])}
+			want = append(want, fmt.Sprint(round))
+			put(t, c, 0, want[round])
+			requireKeys(t, c, want...) // n1 has applied the write
+			killTogether(t, restored)
+			for _, putBack := range saved {
+				putBack()
+			}
+			require.Eventually(t, func() bool { return c.Leader(tenantShard) < 0 }, outageMax, 100*time.Millisecond)
+			startTogether(t, restored, "--join", join)
+			requireKeys(t, c, want...)
+		}
+	})
 }
 
 // The nodes restart after their snapshots, and a node that was not restored remembers that. It has no replica, so it only reveals that
