@@ -19,10 +19,31 @@ import (
 //
 // A replacement requires a quorum. If a majority was restored, stopping those replicas would halt the shard. A replica therefore
 // first ignores all messages for a while, as if its node had started later. A leader without a quorum steps down in that time.
-// The next leader assumes nothing about the other logs, and sends the missing entries (M6 of package rollback ensures that it has them).
+// The replica then helps to elect only a leader that has the missing entries, and receives them from that leader.
 
 // silentTimeouts is how long that silence lasts, in election timeouts. A leader without a quorum steps down within two.
 const silentTimeouts = 3
+
+// missingEntries records the first heartbeat that referred to an entry that the log lacks.
+type missingEntries struct {
+	// index is that heartbeat's commit index.
+	index       uint64
+	silentUntil time.Time
+}
+
+// forbids reports whether the replica must ignore a message.
+func (e *missingEntries) forbids(m engine.Message, log *engine.Log) bool {
+	switch {
+	case time.Now().Before(e.silentUntil):
+		return true
+	case m.Kind == engine.PreVote, m.Kind == engine.Vote:
+		return m.CandidateIndex < e.index
+	case m.Kind == engine.PreVoteResponse, m.Kind == engine.TakeOver:
+		_, last := log.Range()
+		return last < e.index
+	}
+	return false
+}
 
 // rejects implements engine.Hooks.Rejects, which decides whether an incoming Raft message is dropped. It also passes each
 // accepted message to the components that track the leader and the shard clock.
@@ -31,15 +52,15 @@ func (su *supervisor) rejects(m engine.Message) bool {
 	if s == nil {
 		return false
 	}
-	silentUntil := s.silentUntil.Load()
-	if su.isLost(s, m.From) || silentUntil != nil && time.Now().Before(*silentUntil) {
+	if su.isLost(s, m.From) {
 		return true
 	}
 	status, log := s.status(), s.log.Load()
 	if log == nil || !status.MayVote() || m.Kind == engine.TakeOver && !status.MayLead() {
 		return true // Raft resends the message if it is still needed
 	}
-	if !s.admitsEntries(m.EntryBytes) {
+	missing := s.missing.Load()
+	if missing != nil && missing.forbids(m, log) || !s.admitsEntries(m.EntryBytes) {
 		return true
 	}
 	if (m.Kind == engine.TakeOver || m.Kind == engine.PreVoteResponse) && !s.mayCampaign() {
@@ -55,8 +76,8 @@ func (su *supervisor) rejects(m engine.Message) bool {
 		return false
 	}
 
-	if silentUntil == nil {
-		s.silentUntil.Store(new(time.Now().Add(silentTimeouts * su.cfg.ElectionTimeout)))
+	if missing == nil {
+		s.missing.Store(&missingEntries{m.Commit, time.Now().Add(silentTimeouts * su.cfg.ElectionTimeout)})
 	} else if s.transition(lifecycle.EntriesMissing) {
 		su.failed <- s
 	}

@@ -56,6 +56,7 @@ func TestReplicaFromAnOlderCopyIsRetired(t *testing.T) {
 }
 
 // Both followers are restored so quickly that the leader has not stepped down. Without them, there would be no quorum for a replacement.
+// They must not elect one of themselves either, because that would lose the newer write.
 func TestRestoredMajorityCatchesUpFromTheLeaderThatKeptRunning(t *testing.T) {
 	fakeclock.Test(t, func(t *testing.T) {
 		g := newGroup(t, host.Config{})
@@ -63,7 +64,6 @@ func TestRestoredMajorityCatchesUpFromTheLeaderThatKeptRunning(t *testing.T) {
 		followers, replicas := map[string]*host.Host{"02": n2, "03": n3}, map[string]uint64{"02": 2, "03": 3}
 		start := func(name string) {
 			followers[name] = g.start(name)
-			// A node learns this from its peers when it starts.
 			followers[name].RequireLogs(map[shards.ShardID]shards.LogPosition{dataShard: n1.ElectableLogs()[dataShard].Applied})
 			require.NoError(t, followers[name].StartReplica(shards.ReplicaSpec{Shard: dataShard, Replica: replicas[name]}))
 		}
@@ -86,6 +86,11 @@ func TestRestoredMajorityCatchesUpFromTheLeaderThatKeptRunning(t *testing.T) {
 		}
 		for name := range replicas {
 			start(name)
+		}
+		// RequireLogs only prevents an election before the first heartbeat. From then on, the replicas know what they lack.
+		require.Eventually(t, func() bool { leader, _ := n1.Leader(dataShard); return leader == "" }, waitMax, 10*time.Millisecond)
+		for _, follower := range followers {
+			follower.RequireLogs(nil)
 		}
 		for _, follower := range followers {
 			require.Eventually(t, func() bool { return follower.Current(g.ctx(), dataShard) == nil }, waitMax, 10*time.Millisecond)

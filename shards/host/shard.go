@@ -26,8 +26,8 @@ type shard struct {
 	voter voterState
 	// transferUntil is set during a leadership transfer, to the time at which the engine gives up.
 	transferUntil atomic.Pointer[time.Time]
-	// silentUntil is set once a heartbeat has revealed that the log lacks entries. See lost.go.
-	silentUntil atomic.Pointer[time.Time]
+	// missing is set once a heartbeat has revealed that the log lacks entries. See lost.go.
+	missing atomic.Pointer[missingEntries]
 	// currentState is a lifecycle.State. Only transition changes it.
 	currentState atomic.Uint32
 

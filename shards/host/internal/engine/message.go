@@ -20,6 +20,8 @@ const (
 	PreVote
 	// PreVoteResponse can make the recipient a candidate.
 	PreVoteResponse
+	// Vote asks the recipient to vote for the sender.
+	Vote
 	// TakeOver asks the recipient to become leader. The Raft paper calls it TimeoutNow.
 	TakeOver
 	// Acknowledgment reports that a follower has stored log entries.
@@ -35,6 +37,8 @@ type Message struct {
 	Term     uint64
 	// Commit is a commit index. In a heartbeat, it never exceeds the last entry that the recipient has acknowledged.
 	Commit uint64
+	// CandidateIndex is the index of the sender's last entry, in a PreVote or Vote.
+	CandidateIndex uint64
 	// LastCommand is the index of the message's last entry for the state machine, or 0.
 	LastCommand uint64
 	// EntryBytes is the size of the message's log entries.
@@ -51,7 +55,9 @@ func describe(m *raftpb.Message) Message {
 	case raftpb.HeartbeatResp:
 		d.Kind = HeartbeatResponse
 	case raftpb.RequestPreVote:
-		d.Kind = PreVote
+		d.Kind, d.CandidateIndex = PreVote, m.LogIndex
+	case raftpb.RequestVote:
+		d.Kind, d.CandidateIndex = Vote, m.LogIndex
 	case raftpb.RequestPreVoteResp:
 		d.Kind = PreVoteResponse
 	case raftpb.TimeoutNow:
