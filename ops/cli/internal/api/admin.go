@@ -120,6 +120,9 @@ func (o *OpsOptions) status(ctx context.Context, status any) error {
 		return fmt.Errorf("get node status: %w: set --ops-url to the ops port of a running node, with https and --ca-file if it uses TLS", err)
 	}
 	defer response.Body.Close()
+	if response.StatusCode == http.StatusServiceUnavailable {
+		return fmt.Errorf("get node status: %s returned %s: the node may still be starting, and its /readyz page shows why", o.URL, response.Status)
+	}
 	if response.StatusCode != http.StatusOK {
 		return fmt.Errorf("get node status: %s returned %s: set --ops-url to the ops port, with https and --ca-file if it uses TLS", o.URL, response.Status)
 	}
