@@ -93,8 +93,10 @@ func TestHostExpiresLeasesOnTime(t *testing.T) {
 }
 
 // Timers share the check with leases. Waiting for the next regular check would add up to 100 ms to each due message.
+// The test never uses the real clock, on which a busy machine would cause a similar delay.
 func TestDeadlinesDoNotWaitForTheRegularCheck(t *testing.T) {
-	fakeclock.Test(t, func(t *testing.T) {
+	fakeclock.TestAt(t, time.Now(), func(t *testing.T) {
+		t.Helper()
 		n := newNode(t, host.Config{})
 		for id := int64(1); id <= 5; id++ {
 			granted := time.Now()
