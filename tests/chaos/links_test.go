@@ -149,7 +149,7 @@ func TestBrokenLinkIsReportedAndBypassedUntilItHeals(t *testing.T) {
 		c.requireEachNodeServes(30 * time.Second)
 		_, later := c.leaders()
 		require.Equal(t, terms, later, "leadership moved again")
-		require.NotContains(t, c.nodeList(third), "dead")
+		require.NotContains(t, c.nodeList(third), " dead") // a node ID can contain these letters too
 
 		c.network.Heal()
 		c.requireEachNodeServes(30 * time.Second)
@@ -205,7 +205,7 @@ func TestEveryNodeServesWithABrokenLinkOrPort(t *testing.T) {
 						require.NotContains(t, leaders, leader)
 						list := c.nodeList(leader)
 						require.Contains(t, list, "broken link")
-						require.NotContains(t, list, "dead")
+						require.NotContains(t, list, " dead")
 					})
 				})
 			}
