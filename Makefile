@@ -241,6 +241,7 @@ test-system-packages: $(GOTESTSUM) faults-program $(LAST_RELEASE)
 # Integration tests are never cached, because Go's test cache sees neither installed programs nor the sources of other modules.
 .PHONY: test-programs
 test-programs: $(SSO_MODULES) $(BUF) $(GOTESTSUM) program
+	@$(TEST_BUILD) GOWORK=off $(GO) tool -n flotilla-buckets >/dev/null # its first build would otherwise count toward the tests' timeout
 	@$(TEST_BUILD) $(INTEGRATION_ENV) $(GO_TEST) -count=1 -run '^TestIntegration' \
 		$$(for dir in $(TESTED); do grep -q '^func TestIntegration' "$$dir"/*_test.go && echo "$$dir"; done | grep -v $(MANUAL:.%=-e '%$$'))
 
