@@ -90,7 +90,9 @@ func (m *markers) MarkReplica(shard shards.ShardID, replica uint64) error {
 	return nil
 }
 
-func (m *markers) DistrustReplica(shards.ShardID, uint64) error { return nil }
+func (m *markers) DistrustReplica(shards.ShardID, uint64) error          { return nil }
+func (m *markers) NoteMissingEntry(shards.ShardID, uint64, uint64) error { return nil }
+func (m *markers) MissingEntry(shards.ShardID, uint64) uint64            { return 0 }
 
 func (m *markers) UnmarkReplica(shard shards.ShardID, replica uint64) error {
 	m.mu.Lock()

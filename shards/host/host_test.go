@@ -41,6 +41,8 @@ func TestPanicDuringAReadDoesNotLeakTheStoreView(t *testing.T) {
 type markers struct {
 	mu    sync.Mutex
 	known map[string]bool
+	// missing has the indexes from NoteMissingEntry, by key.
+	missing sync.Map
 	// unmarkErr makes UnmarkReplica fail.
 	unmarkErr error
 }
@@ -69,6 +71,17 @@ func (m *markers) DistrustReplica(shard shards.ShardID, replica uint64) error {
 	return nil
 }
 
+func (m *markers) NoteMissingEntry(shard shards.ShardID, replica, index uint64) error {
+	m.missing.Store(m.key(shard, replica), index)
+	return nil
+}
+
+func (m *markers) MissingEntry(shard shards.ShardID, replica uint64) uint64 {
+	stored, _ := m.missing.Load(m.key(shard, replica))
+	index, _ := stored.(uint64)
+	return index
+}
+
 func (m *markers) UnmarkReplica(shard shards.ShardID, replica uint64) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -77,6 +90,7 @@ func (m *markers) UnmarkReplica(shard shards.ShardID, replica uint64) error {
 	}
 	delete(m.known, m.key(shard, replica))
 	delete(m.known, "distrusted "+m.key(shard, replica))
+	m.missing.Delete(m.key(shard, replica))
 	return nil
 }
 

@@ -19,7 +19,8 @@ import (
 //
 // A replacement requires a quorum. If a majority was restored, stopping those replicas would halt the shard. A replica therefore
 // first ignores all messages for a while, as if its node had started later. A leader without a quorum steps down in that time.
-// The replica then helps to elect only a leader that has the missing entries, and receives them from that leader.
+// The replica then helps to elect only a leader that has the missing entries, and receives them from that leader. That
+// restriction is stored on disk, because the leader may have failed by the time that the replica restarts.
 
 // silentTimeouts is how long that silence lasts, in election timeouts. A leader without a quorum steps down within two.
 const silentTimeouts = 3
@@ -27,7 +28,8 @@ const silentTimeouts = 3
 // missingEntries records the first heartbeat that referred to an entry that the log lacks.
 type missingEntries struct {
 	// index is that heartbeat's commit index.
-	index       uint64
+	index uint64
+	// silentUntil is zero if the heartbeat arrived before the replica last started.
 	silentUntil time.Time
 }
 
@@ -76,12 +78,35 @@ func (su *supervisor) rejects(m engine.Message) bool {
 		return false
 	}
 
-	if missing == nil {
-		s.missing.Store(&missingEntries{m.Commit, time.Now().Add(silentTimeouts * su.cfg.ElectionTimeout)})
+	if missing == nil || missing.silentUntil.IsZero() {
+		su.noteMissing(s, missing, m.Commit)
 	} else if s.transition(lifecycle.EntriesMissing) {
 		su.failed <- s
 	}
 	return true
+}
+
+// noteMissing begins a replica's silence. known is what the replica had recorded before, or nil.
+func (su *supervisor) noteMissing(s *shard, known *missingEntries, index uint64) {
+	if known != nil {
+		index = max(index, known.index)
+	}
+	if !s.missing.CompareAndSwap(known, &missingEntries{index, time.Now().Add(silentTimeouts * su.cfg.ElectionTimeout)}) {
+		return
+	}
+	if err := su.markers.NoteMissingEntry(s.id, s.replicaID, index); err != nil {
+		s.logger().Error("cannot record that the replica lacks entries", "err", err)
+	}
+}
+
+// loadMissing restores the restriction on a starting replica's votes, unless the replica has caught up.
+func (su *supervisor) loadMissing(s *shard, log *engine.Log) {
+	index := su.markers.MissingEntry(s.id, s.replicaID)
+	if _, last := log.Range(); last < index {
+		s.missing.Store(&missingEntries{index: index})
+		s.logger().Warn("replica lacks entries that it has acknowledged, and votes only for a node that has them. If those nodes are lost, and you accept losing those writes, start this node with --accept-older-copy",
+			"last_index", last, "missing_index", index)
+	}
 }
 
 // retireFailed takes failed replicas out of service, until ctx is done. This needs its own goroutine, because failures are

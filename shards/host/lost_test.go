@@ -98,3 +98,39 @@ func TestRestoredMajorityCatchesUpFromTheLeaderThatKeptRunning(t *testing.T) {
 		}
 	})
 }
+
+// The leader and a restored replica were the only two that had a write. The leader fails after its heartbeat has revealed that. Even if
+// the restored replica restarts, it must not form a quorum with the lagging third replica.
+func TestRestoredReplicaRemembersMissingEntriesAfterARestart(t *testing.T) {
+	fakeclock.Test(t, func(t *testing.T) {
+		g := newGroup(t, host.Config{})
+		n1, _, _ := g.three()
+		start := func(name string, replica uint64) *host.Host {
+			h := g.start(name)
+			require.NoError(t, h.StartReplica(shards.ReplicaSpec{Shard: dataShard, Replica: replica}))
+			return h
+		}
+		g.stop("02")
+		dir, old := g.members["02"].dir, filepath.Join(t.TempDir(), "copy")
+		require.NoError(t, os.CopyFS(old, os.DirFS(dir)))
+		require.NoError(t, start("02", 2).Current(g.ctx(), dataShard))
+		g.stop("03")
+		g.put([]*host.Host{n1}, "key", "newer")
+
+		g.stop("02")
+		require.NoError(t, os.RemoveAll(dir))
+		require.NoError(t, os.CopyFS(dir, os.DirFS(old)))
+		start("02", 2)
+		require.Eventually(t, func() bool { leader, _ := n1.Leader(dataShard); return leader == "" }, waitMax, 10*time.Millisecond)
+		g.stop("01")
+		g.stop("02")
+
+		n2, n3 := start("02", 2), start("03", 3)
+		require.Never(t, func() bool { leader, _ := n3.Leader(dataShard); return leader != "" }, waitMax, 10*time.Millisecond)
+		start("01", 1)
+		for _, h := range []*host.Host{n2, n3} {
+			require.Eventually(t, func() bool { return h.Current(g.ctx(), dataShard) == nil }, waitMax, 10*time.Millisecond)
+			require.Equal(t, "newer", g.get(h, "key"))
+		}
+	})
+}

@@ -21,6 +21,10 @@ type Markers interface {
 	UnmarkReplica(shard shards.ShardID, replica uint64) error
 	// DistrustReplica records that a replica must not start again, until it is unmarked.
 	DistrustReplica(shard shards.ShardID, replica uint64) error
+	// NoteMissingEntry records that a replica's log lacks a committed entry, until the replica is unmarked.
+	NoteMissingEntry(shard shards.ShardID, replica, index uint64) error
+	// MissingEntry returns the index from the last NoteMissingEntry, or 0.
+	MissingEntry(shard shards.ShardID, replica uint64) uint64
 }
 
 // supervisor starts, stops and deletes replicas, and takes failed ones out of their groups.
@@ -187,6 +191,7 @@ func (su *supervisor) openLogLocked(s *shard, applied uint64) error {
 		return &shards.LogMissingError{Shard: s.id, Replica: s.replicaID}
 	}
 
+	su.loadMissing(s, log)
 	s.log.Store(log)
 	s.transition(lifecycle.LogOpened)
 	su.leadership.campaignSoon(s, 0)

@@ -26,10 +26,12 @@ const waitMax = 30 * time.Second
 // after a restart, and the hosts of this package are never restarted.
 type noMarkers struct{}
 
-func (noMarkers) HasReplica(shards.ShardID, uint64) bool       { return false }
-func (noMarkers) MarkReplica(shards.ShardID, uint64) error     { return nil }
-func (noMarkers) UnmarkReplica(shards.ShardID, uint64) error   { return nil }
-func (noMarkers) DistrustReplica(shards.ShardID, uint64) error { return nil }
+func (noMarkers) HasReplica(shards.ShardID, uint64) bool                { return false }
+func (noMarkers) MarkReplica(shards.ShardID, uint64) error              { return nil }
+func (noMarkers) UnmarkReplica(shards.ShardID, uint64) error            { return nil }
+func (noMarkers) DistrustReplica(shards.ShardID, uint64) error          { return nil }
+func (noMarkers) NoteMissingEntry(shards.ShardID, uint64, uint64) error { return nil }
+func (noMarkers) MissingEntry(shards.ShardID, uint64) uint64            { return 0 }
 
 // Start runs the system shard and the given data shards in a temporary directory until the test ends. It returns once they are
 // ready. The test fails if a shard halts.

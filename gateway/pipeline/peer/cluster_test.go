@@ -30,10 +30,12 @@ import (
 // markers is a fake store for the markers that record which replicas exist on a node. It stores nothing.
 type markers struct{}
 
-func (markers) HasReplica(shards.ShardID, uint64) bool       { return false }
-func (markers) MarkReplica(shards.ShardID, uint64) error     { return nil }
-func (markers) UnmarkReplica(shards.ShardID, uint64) error   { return nil }
-func (markers) DistrustReplica(shards.ShardID, uint64) error { return nil }
+func (markers) HasReplica(shards.ShardID, uint64) bool                { return false }
+func (markers) MarkReplica(shards.ShardID, uint64) error              { return nil }
+func (markers) UnmarkReplica(shards.ShardID, uint64) error            { return nil }
+func (markers) DistrustReplica(shards.ShardID, uint64) error          { return nil }
+func (markers) NoteMissingEntry(shards.ShardID, uint64, uint64) error { return nil }
+func (markers) MissingEntry(shards.ShardID, uint64) uint64            { return 0 }
 
 // cluster is a set of nodes with real shards, connected by in-memory networks.
 type cluster struct {

@@ -45,6 +45,7 @@ type Dir struct {
 	identity Identity
 	replicas replicaSet
 	starts   starts
+	missing  missingEntries
 	// recovering is the unfinished recovery. Its ClusterID is "" if there is none.
 	recovering recoveryFile
 	repaired   []string
@@ -101,6 +102,7 @@ func (d *Dir) load(opts Options) (err error) {
 	if err := d.removeStaleCopies(); err != nil {
 		return err
 	}
+	d.missing.open(d.path)
 	if err := errors.Join(d.replicas.open(d.path), d.starts.open(d.path)); err != nil {
 		return err
 	}
@@ -164,7 +166,7 @@ func (d *Dir) Close() error { return unlock(d.lock) }
 
 // ownNames lists the files and directories that make up a node, in the order in which Discard deletes them.
 func ownNames() []string {
-	return []string{replicasName, stateName, raftName, startsName, recoveryName, directoryName, birthsName, identityName}
+	return []string{replicasName, stateName, raftName, startsName, missingName, recoveryName, directoryName, birthsName, identityName}
 }
 
 const (

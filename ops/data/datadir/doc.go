@@ -5,6 +5,7 @@
 //	DIR/identity.json   the node ID and cluster ID; only a recovery changes it
 //	DIR/replicas.json   the replicas that were started here
 //	DIR/starts.json     the boot IDs of past processes, to detect an older copy
+//	DIR/missing.json    the committed entries that replicas from an older copy were found to lack
 //	DIR/births.json     the creation time of identity.json, in case it is deleted
 //	DIR/recovery.json   exists during a recovery into a new cluster
 //	DIR/state/          the state of all shards

@@ -22,7 +22,7 @@ func TestFailedSyncIsNeverTrusted(t *testing.T) {
 	secret := func(d *Dir) string { return filepath.Join(d.Path(), "secret") }
 	state := func(d *Dir) string {
 		text, _ := os.ReadFile(secret(d))
-		return fmt.Sprint(d.Identity(), d.Replicas(), d.Outdated(), d.IsFounding(), d.IsRecovering(), string(text))
+		return fmt.Sprint(d.Identity(), d.Replicas(), d.Outdated(), d.MissingEntry(1, 1), d.IsFounding(), d.IsRecovering(), string(text))
 	}
 	// Each step of a task simulates a separate process. If a step fails, it is repeated once and must then succeed.
 	for name, steps := range map[string][]func(*Dir) error{
@@ -38,6 +38,10 @@ func TestFailedSyncIsNeverTrusted(t *testing.T) {
 		"distrust": {
 			func(d *Dir) error { return d.NoteStart("process", "") },
 			func(d *Dir) error { return d.DistrustReplica(1, 1) },
+		},
+		"missing entry": {
+			func(d *Dir) error { return d.NoteMissingEntry(1, 1, 5) },
+			func(d *Dir) error { return d.Trust() },
 		},
 		"secret": {func(d *Dir) error {
 			if _, err := os.Stat(secret(d)); !errors.Is(err, fs.ErrNotExist) {

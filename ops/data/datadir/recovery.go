@@ -83,6 +83,9 @@ func (d *Dir) FinishRecovery(givenUp []Replica) error {
 	if err != nil {
 		return err
 	}
+	if err := d.missing.keep(func(Replica) bool { return false }); err != nil {
+		return err
+	}
 	if err := fsync.Remove(filepath.Join(d.path, recoveryName)); err != nil {
 		return fmt.Errorf("finish the recovery of the data directory: %w", err)
 	}

@@ -141,17 +141,20 @@ func (d *Dir) DistrustReplica(shard shards.ShardID, replica uint64) error {
 	return s.write(file)
 }
 
-// Trust allows all replicas to start again, even if they are outdated.
+// Trust allows all replicas to start again and to vote, even if they are outdated or lack entries.
 func (d *Dir) Trust() error {
 	return d.keepOutdated(func(Replica) bool { return false })
 }
 
-// forgetOutdated clears the mark of a replica that has been removed.
+// forgetOutdated clears the marks of a replica that has been removed.
 func (d *Dir) forgetOutdated(shard shards.ShardID, replica uint64) error {
 	return d.keepOutdated(func(r Replica) bool { return r != Replica{Shard: shard, Replica: replica} })
 }
 
 func (d *Dir) keepOutdated(keep func(Replica) bool) error {
+	if err := d.missing.keep(keep); err != nil {
+		return err
+	}
 	s := &d.starts
 	s.mu.Lock()
 	defer s.mu.Unlock()

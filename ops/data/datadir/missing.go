@@ -1,0 +1,82 @@
+package datadir
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/flotillakv/flotilla/shards"
+)
+
+// missingName is separate from startsName, because released versions reject unknown fields.
+const missingName = "missing.json"
+
+// missingEntries records the replicas whose logs were found to lack entries that they had acknowledged. If a replica forgot that
+// in a restart, it could help to elect a leader without those entries.
+type missingEntries struct {
+	dir string
+
+	// mu guards the following fields, and serializes writes.
+	mu   sync.Mutex
+	file missingFile
+	// synced is set while file is known to be on disk: there is none, or the last write of this process has succeeded.
+	synced bool
+}
+
+type missingFile struct {
+	Replicas []requiredIndex `json:"replicas"`
+}
+
+type requiredIndex struct {
+	Replica
+	// Index is a committed entry that the replica's log lacked.
+	Index uint64 `json:"index"`
+}
+
+func (m *missingEntries) open(dir string) {
+	// A damaged file counts as empty. It has no copy to repair it from, and must not keep the node from starting.
+	found, err := readJSON(dir, missingName, "missing entries", &m.file)
+	m.dir, m.synced = dir, !found && err == nil
+}
+
+// write replaces the file. The caller must hold mu.
+func (m *missingEntries) write(replicas []requiredIndex) error {
+	m.synced = false
+	if err := writeJSON(m.dir, missingName, missingFile{replicas}); err != nil {
+		return fmt.Errorf("write the missing entries of the data directory: %w", err)
+	}
+	m.file.Replicas, m.synced = replicas, true
+	return nil
+}
+
+// NoteMissingEntry durably records that a replica's log lacks a committed entry.
+func (d *Dir) NoteMissingEntry(shard shards.ShardID, replica, index uint64) error {
+	m, r := &d.missing, Replica{Shard: shard, Replica: replica}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	others := slices.DeleteFunc(slices.Clone(m.file.Replicas), func(e requiredIndex) bool { return e.Replica == r })
+	return m.write(append(others, requiredIndex{r, index}))
+}
+
+// MissingEntry returns the index from the last NoteMissingEntry, or 0. The replica may have received that entry since.
+func (d *Dir) MissingEntry(shard shards.ShardID, replica uint64) uint64 {
+	d.missing.mu.Lock()
+	defer d.missing.mu.Unlock()
+	for _, e := range d.missing.file.Replicas {
+		if e.Replica == (Replica{Shard: shard, Replica: replica}) {
+			return e.Index
+		}
+	}
+	return 0
+}
+
+// keep durably deletes the records of all other replicas.
+func (m *missingEntries) keep(keep func(Replica) bool) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	kept := slices.DeleteFunc(slices.Clone(m.file.Replicas), func(e requiredIndex) bool { return !keep(e.Replica) })
+	if m.synced && len(kept) == len(m.file.Replicas) {
+		return nil
+	}
+	return m.write(kept)
+}
