@@ -163,12 +163,12 @@ func (n *nemesis) launch(node int) {
 
 // stop shuts a node down gracefully, which transfers its leadership first.
 //
-// If calls to an overloaded cluster use up most of the shutdown's time limit, the node may have to exit before it has flushed its
-// store. That is equivalent to a crash, so the test continues. Any other failure to shut down fails the test.
+// If calls to an overloaded cluster use up most of the shutdown's time limit, the node may have to exit while its store is still
+// flushing or compacting. That is equivalent to a crash, so the test continues. Any other failure to shut down fails the test.
 func (n *nemesis) stop(node int) func() {
 	p := n.cluster.Nodes[node]
 	if code, _ := p.End(n.t, false); code != 0 {
-		require.Contains(n.t, p.Output(), "canceled requests that did not finish before the shutdown")
+		require.Regexp(n.t, `canceled requests that did not finish before the shutdown|pebble/v2\.\(\*DB\)\.(flush|compact)`, p.Output())
 		require.Contains(n.t, p.Output(), "it hung while stopping the store")
 		n.t.Logf("n%d ran out of time to shut down", node+1)
 	}
