@@ -45,3 +45,15 @@ func TestNodeReadyCommandReportsWhyTheNodeIsNotReady(t *testing.T) {
 	require.Equal(t, exit.TryAgain, code)
 	require.Contains(t, told, "the node is not responding")
 }
+
+// The address is right in this case, so the error must not advise changing it.
+func TestStatusCommandsReportThatTheNodeMayBeStarting(t *testing.T) {
+	t.Parallel()
+	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) }))
+	defer node.Close()
+	var out, stderr bytes.Buffer
+	env := &Env{In: strings.NewReader(""), Out: &out, Err: &stderr, LookupEnv: func(string) (string, bool) { return "", false }}
+	require.NotEqual(t, exit.OK, Main(t.Context(), env, []string{"node", "list", "--ops-url", node.URL}))
+	require.Contains(t, stderr.String(), "the node may still be starting")
+	require.NotContains(t, stderr.String(), "set --ops-url")
+}
