@@ -208,7 +208,7 @@ third-party-programs:
 
 # These tests run alone. They start many clusters, whose nodes give up joining if compilers use up the CPUs and the disk.
 .PHONY: test-manual
-test-manual: $(BUF) $(TS_MODULES) $(GOTESTSUM) third-party-programs wheel-modules program ## Run the commands in the manual, and check that the generated code is up to date
+test-manual: $(BUF) $(SSO_MODULES) $(TS_MODULES) $(GOTESTSUM) third-party-programs wheel-modules program ## Run the commands in the manual, and check that the generated code is up to date
 	@$(IN_MEMORY) $(TEST_BUILD) $(INTEGRATION_ENV) $(GO_TEST) -p 1 -count=1 -run '^TestIntegration' $(MANUAL)
 
 .PHONY: test-integration
@@ -332,10 +332,11 @@ test-terraform: opentofu $(GOTESTSUM) faults-program $(FIRST_PROVIDER) ## Test t
 		FLOTILLA_TOFU_PLUGINS_BEFORE=$(CURDIR)/$(FIRST_PROVIDER) $(GO_TEST) -count=1 ./tests/terraform
 
 .PHONY: test-minio
-test-minio: $(GOTESTSUM) ## Test backups in object storage with MinIO from conda-forge, or with the binary in MINIO
+test-minio: $(GOTESTSUM) program ## Test backups in object storage with MinIO from conda-forge, or with the binary in MINIO
+	@$(call need,curl,curl)
 	@command -v $(MINIO) >/dev/null || micromamba create -q -y -p $(CURDIR)/bin/minio -c conda-forge minio-server=2025.01.20.14.49.07 || \
 		{ echo "install MinIO, which the tests need, and set MINIO to its path"; exit 1; }
-	@$(TEST_BUILD) $(INTEGRATION_ENV) FLOTILLA_MINIO=$(MINIO) $(GO_TEST) -count=1 -run '^TestMinIO' ./ops/data/backup
+	@$(TEST_BUILD) $(INTEGRATION_ENV) FLOTILLA_MINIO=$(MINIO) $(GO_TEST) -count=1 -run '^TestMinIO' ./ops/data/backup ./tests/docs
 
 .PHONY: test-console
 test-console: $(SSO_MODULES) $(TS_MODULES) browser ## Test the console with large lists and a ten-minute session; needs an idle Linux machine

@@ -31,8 +31,8 @@ func TestIntegrationCommandsInTheManualWork(t *testing.T) {
 	require.NoError(t, err)
 	for _, path := range append(written, filepath.Join(root, "README.md")) {
 		name := filepath.Base(path)
-		if name == "tutorial.md" {
-			continue // tests/examples runs the tutorial in each language
+		if name == "tutorial.md" || name == "helm.md" {
+			continue // tests/examples runs the tutorial in each language, and tests/kubernetes runs the Helm guide
 		}
 		commands := commandsOf(t, path)
 		if len(commands) == 0 {
@@ -102,7 +102,9 @@ func commandsOf(t *testing.T, path string) (commands []command) {
 // follow runs a page's commands in order.
 func (r reader) follow(t *testing.T, commands []command) {
 	t.Helper()
-	home := process.NewHome(t)
+	repository, err := filepath.Abs(root)
+	require.NoError(t, err)
+	home := process.NewHome(t).With("REPOSITORY=" + repository)
 	names := r.names
 	if r.alone {
 		for _, name := range []string{"OPS", "PEER", "RAFT"} {

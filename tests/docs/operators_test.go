@@ -28,8 +28,27 @@ FLOTILLA_OPS_URL=https://localhost:$OPS FLOTILLA_CA_FILE=certs/ca.crt flotilla n
 `
 	// asOperator is the shell setup from operations.md, which other pages assume.
 	asOperator = "export FLOTILLA_OPS_URL=https://localhost:$OPS FLOTILLA_CA_FILE=certs/ca.crt FLOTILLA_OPERATOR_TOKEN=$(cat credentials/operator.token)\n"
-	// needsProvider is the reason for skipping the single sign-on commands.
-	needsProvider = "it needs an OpenID provider, so tests/sso runs it"
+	// withProvider starts a dev node and an OpenID provider. A script plays the browser, and signs in as ann.
+	withProvider = `dev() { flotilla dev --listen-etcd 127.0.0.1:0 "$@"; }
+provider() { tail -f /dev/null | node "$REPOSITORY/tests/sso/provider.js" "$@" | { read -r url; echo $url >issuer; echo $url; cat; }; }
+dev --data-dir first --allow-private-issuers --listen-api 127.0.0.1:$PEER --listen-ops 127.0.0.1:$OPS >dev.log 2>&1 &
+until grep -qs 'Press Ctrl-C' dev.log; do kill -0 $!; sleep 0.05; done
+provider http://127.0.0.1:$PEER/sso/tenants/dev/callback http://127.0.0.1:$OPS/sso/operators/callback >provider.log 2>&1 &
+until test -s issuer; do kill -0 $!; sleep 0.05; done
+curl $(cat issuer)/control --data '{"accounts": {"ann": {"groups": ["platform", "sre"]}}}'
+echo secret >secret.txt
+cat >browser <<'END'
+#!/bin/sh
+exec >>browser.log 2>&1
+cookies=$(mktemp -p .)
+form=$(curl --location --cookie-jar $cookies --output /dev/null --write-out '%{url_effective}' "$1")
+curl --location --cookie $cookies --data user=ann "$form" || kill $PPID
+END
+chmod +x browser; export BROWSER=$PWD/browser
+`
+	// asTenant makes the CLI use the API key that the first node has written.
+	asTenant = `export FLOTILLA_API_URL=$(grep '"api_url"' credentials/tenant-*.json | cut -d'"' -f4) FLOTILLA_API_KEY=$(grep '"api_key"' credentials/tenant-*.json | cut -d'"' -f4)
+`
 )
 
 // joining returns the replacements that run a page's command to join a node on this machine, followed by more.
@@ -50,7 +69,7 @@ var operators = map[string]reader{
 			" --node-name own --data-dir own-node --bootstrap --listen-api 127.0.0.1:0 --listen-etcd 127.0.0.1:0 --listen-ops 127.0.0.1:0 --listen-peer 127.0.0.1:0 --listen-raft 127.0.0.1:0",
 		},
 		goOn:   map[string]goesOn{"serve --backup-to": {shows: "flotilla is ready"}},
-		leaves: map[string]string{"s3://vault": "it needs an S3 bucket with Object Lock"},
+		leaves: map[string]string{"s3://vault": "it needs an S3 bucket with Object Lock, so make test-minio runs it"},
 	},
 	"certificates.md": {
 		alone: true, has: firstNode + asOperator + "flotilla cert node n3 --dir certs\n",
@@ -66,6 +85,10 @@ var operators = map[string]reader{
 		alone: true,
 		// The page runs each node on its own machine. The test uses loopback addresses instead.
 		names: []string{
+			"flotilla serve --join n1.example.com:7701,n2.example.com:7701,n3.example.com:7701 --bootstrap-expect 3 ...",
+			`printf '%s\n' $OPS $PEER $RAFT | xargs -P 3 -I PORT flotilla serve --join 127.0.0.1:$OPS,127.0.0.1:$PEER,127.0.0.1:$RAFT --bootstrap-expect 3 ` +
+				"--node-name nPORT --data-dir nPORT --listen-peer 127.0.0.1:PORT --listen-raft 127.0.0.1:0 --listen-api 127.0.0.1:0 --listen-etcd 127.0.0.1:0 --listen-ops 127.0.0.1:0",
+			"scp -p ~/.config", "cp -p $XDG_CONFIG_HOME", "n2.example.com:.config/flotilla/", ".",
 			"n1.example.com,", "", "n2.example.com,", "", "n3.example.com,", "", "10.0.0.1", "127.0.0.1", "10.0.0.2", "127.0.0.1", "10.0.0.3", "127.0.0.1",
 			"/var/lib/flotilla --cert-dir certs --zone a", "a --zone a --listen-ops localhost:$OPS" + ofNode,
 			"/var/lib/flotilla --cert-dir certs --zone b", "b --zone b --listen-ops localhost:0" + ofNode,
@@ -76,9 +99,10 @@ var operators = map[string]reader{
 			"https://localhost:7700", `$(grep '"api_url"' credentials/tenant-acme.json | cut -d'"' -f4)`, "flk_...", `$(grep '"api_key"' credentials/tenant-acme.json | cut -d'"' -f4)`,
 		},
 		goOn: map[string]goesOn{
-			"--node-name n1": {shows: "flotilla is ready", through: "kv get"},
-			"--node-name n2": {shows: "flotilla is ready", through: "kv get"},
-			"--node-name n3": {shows: "flotilla is ready", through: "kv get"},
+			"--node-name n1":     {shows: "flotilla is ready", through: "kv get"},
+			"--node-name n2":     {shows: "flotilla is ready", through: "kv get"},
+			"--node-name n3":     {shows: "flotilla is ready", through: "kv get"},
+			"--bootstrap-expect": {shows: "(?s)(flotilla is ready.*){3}"},
 		},
 		shows: map[string]string{"node list": "n3", "kv get": "hello"},
 	},
@@ -94,9 +118,8 @@ var operators = map[string]reader{
 		shows: map[string]string{"master-key list": "root key: none"},
 	},
 	"monitoring.md": {
-		alone: true, has: firstNode + "join n2 --zone b\n" + asOperator,
-		names:  []string{"localhost:7703", "localhost:$OPS"},
-		leaves: map[string]string{"top --own": "the reader is an operator, so the console's tests run it"},
+		alone: true, has: firstNode + "join n2 --zone b\n" + asOperator + asTenant,
+		names: []string{"localhost:7703", "localhost:$OPS"},
 	},
 	"namespaces.md": {
 		alone: true,
@@ -140,30 +163,45 @@ flotilla tenant create acme; flotilla namespace create --tenant acme prod; floti
 		// The old cluster is backed up, and then lost with its disk.
 		alone: true,
 		has: firstNode + asOperator + `flotilla namespace create --tenant acme live
-flotilla backup create --all backups
+flotilla backup create --all backups; between=$(date -u +%FT%T.%NZ); flotilla backup create --all backups
 kill -KILL $n1; wait $n1 || true; rm -r n1; unset FLOTILLA_OPERATOR_TOKEN
 `,
-		names:  joining("n1", "localhost:7703", "localhost:$OPS", "--bootstrap", "--bootstrap --listen-ops localhost:$OPS", "--at 40m", "--at 1ms"),
-		goOn:   map[string]goesOn{"flotilla serve": {shows: "flotilla is ready", through: "backup fork"}},
-		shows:  map[string]string{"tenant list": `acme .*active`},
-		leaves: map[string]string{"--at 2h": "the namespace did not exist that long ago"},
+		names: joining("n1", "localhost:7703", "localhost:$OPS", "--bootstrap", "--bootstrap --listen-ops localhost:$OPS", "--at 40m", "--at 1ms", "--at 2h", "--at $between"),
+		goOn:  map[string]goesOn{"flotilla serve": {shows: "flotilla is ready", through: "backup fork"}},
+		shows: map[string]string{"tenant list": `acme .*active`},
 	},
 	"runbooks.md": {alone: true, has: firstNode, names: []string{"localhost:7703", "localhost:$OPS"}},
 	"sso.md": {
-		shows: map[string]string{"sso get": "/sso/tenants/dev/callback"},
-		leaves: map[string]string{
-			"sso set": needsProvider, "role set": needsProvider, "login": needsProvider, "session revoke": needsProvider, "provider.js": needsProvider,
-			"flotilla dev": "the test has already started a node", "sso offboard": needsProvider,
+		alone: true, has: withProvider,
+		names: []string{
+			"https://id.example.com", "$(cat issuer)", "ISSUER", "$(cat issuer)", "flotilla-ops", "flotilla",
+			// The page goes on as the administrator, and not as the person who has signed in.
+			"acme --api-url https://kv.example.com", "dev --context first --api-url http://127.0.0.1:$PEER && flotilla context use dev",
+			"https://ops.example.com", "http://127.0.0.1:$OPS && flotilla context use dev",
+			"flotilla dev", "dev --listen-api 127.0.0.1:$RAFT --listen-ops 127.0.0.1:0",
+			"npm ci --prefix tests/sso && node tests/sso/provider.js http://127.0.0.1:7700", "provider http://127.0.0.1:$RAFT", // make has run npm
+		},
+		goOn: map[string]goesOn{
+			"flotilla dev": {shows: "Press Ctrl-C", through: "flotilla login"}, "provider.js": {shows: `http://127\.0\.0\.1:\d+\n`, through: "flotilla login"},
+		},
+		shows: map[string]string{
+			"sso get": "/sso/tenants/dev/callback", "login": "signed in as ann@example.com", "session list": "ann@example.com",
 		},
 	},
 	"tenancy.md": {
-		has: "export FLOTILLA_OPS_URL=$OPS; FLOTILLA_API_URL=$API\n" +
-			"flotilla tenant create gone; flotilla tenant delete gone --grace 0; until flotilla tenant list --removed | grep -q gone; do :; done; flotilla cert ca --dir certs\n",
-		leaves: map[string]string{"curl --cert": "this node has no certificate"},
+		alone: true,
+		has: strings.Replace(firstNode, "--tenant acme", "--tenant own", 1) + asOperator + asTenant + `flotilla tenant create gone; flotilla tenant delete gone --grace 0
+until flotilla tenant list --removed | grep -q gone; do :; done
+flotilla namespace create staging; flotilla kv put --namespace staging greeting hello
+flotilla key create --description certified --allow read:staging; certified=$(flotilla key list | awk '/certified/ {print $1}')
+`,
 		names: []string{
-			"sudo flotilla", "flotilla", "/var/lib/flotilla", "flotilla-data", "sudo cat credentials/", "cat flotilla-data/", "--role owner", "--role owner | tee eve", "=flo_eve_...", "=$(cat eve)",
-			"--number 17", "--number $(flotilla tenant list --removed | awk '/gone/ {print $1}')", "kvu2hbl4ykk5xtsq", "$(flotilla key list | awk '/billing/ {print $1; exit}')",
+			"sudo flotilla", "flotilla", "/var/lib/flotilla", "n1", "sudo cat", "cat", "--role owner", "--role owner | tee eve", "=flo_eve_...", "=$(cat eve)",
+			"--number 17", "--number $(flotilla tenant list --removed | awk '/gone/ {print $1}')",
+			"client kvu2hbl4ykk5xtsq --tenant acme", "client $certified --tenant own", "client-kvu2hbl4ykk5xtsq", "client-$certified", "https://n1.example.com:7700", "$FLOTILLA_API_URL",
+			"kvu2hbl4ykk5xtsq", "$(flotilla key list | awk '/billing/ {print $1; exit}')",
 		},
+		shows: map[string]string{"curl --cert": "hello"},
 	},
 	"troubleshooting.md": {
 		alone: true, has: threeNodes + "kill $n1 $n2 $n3; wait $n1 $n2 $n3\n",
