@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"helm.sh/helm/v4/pkg/kube"
 	"k8s.io/component-base/cli"
 	"k8s.io/kubernetes/cmd/kube-apiserver/app"
 )
@@ -31,8 +32,12 @@ var flotilla, apiServer, certManagerSource, prometheusSource string
 const asAPIServer = "TEST_AS_KUBE_APISERVER"
 
 func TestMain(m *testing.M) {
+	kube.ManagedFieldsManager = "helm" // as in the helm binary, so that the library and the command do not conflict
 	if os.Getenv(asAPIServer) != "" {
 		os.Exit(cli.Run(app.NewAPIServerCommand()))
+	}
+	if name := os.Getenv(asClient); name != "" {
+		os.Exit(runClient(name))
 	}
 	dir, err := os.MkdirTemp("", "flotilla-chart")
 	if err == nil {
