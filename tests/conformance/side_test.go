@@ -109,8 +109,9 @@ func dataDir(t *testing.T, name string) string {
 	return filepath.Join(t.TempDir(), name)
 }
 
-// callTimeout bounds each case. It is generous, because all groups of cases run in parallel with other packages' tests.
-const callTimeout = time.Minute
+// callTimeout only detects a hang. One context covers all calls of a test, which can be thousands, and they share the CPUs with
+// other packages' tests.
+const callTimeout = 5 * time.Minute
 
 func callContext(t *testing.T) context.Context {
 	t.Helper()
