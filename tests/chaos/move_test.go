@@ -72,13 +72,16 @@ func (s *site) move(t *testing.T) {
 }
 
 // movedScale sets the size and load of the moved namespace.
-type movedScale struct{ keys, watches, leases, writers, perSecond, moves int }
+type movedScale struct {
+	keys, watches, leases, writers, perSecond, moves int
+	writeTimeout                                     time.Duration
+}
 
 // TestNamespaceCanBeMovedWhileInUse moves a namespace with watches, leases, a contended lock and a queue. No call fails, watches
 // deliver each event once and in order, and no data is lost.
 func TestNamespaceCanBeMovedWhileInUse(t *testing.T) {
 	t.Parallel()
-	small := movedScale{keys: 3000, watches: 60, leases: 100, writers: 4, perSecond: 200, moves: 3}
+	small := movedScale{keys: 3000, watches: 60, leases: 100, writers: 4, perSecond: 200, moves: 3, writeTimeout: 10 * time.Second}
 	t.Run("on a node that is alone", func(t *testing.T) {
 		inprocess.Test(t, func(t *testing.T) {
 			node := process.Dev(t)
@@ -99,7 +102,8 @@ func TestNamespaceCanBeMovedWhileInUse(t *testing.T) {
 			c.WaitReplicated(t, 0, 3, replicatedMax)
 			scale := small
 			if process.Slow() {
-				scale = movedScale{keys: process.Keys(), watches: 1000, leases: 10_000, writers: 200, perSecond: process.Keys() / 200, moves: 2}
+				// This load can exceed what the machine sustains, so the latency of writes is only logged.
+				scale = movedScale{keys: process.Keys(), watches: 1000, leases: 10_000, writers: 200, perSecond: process.Keys() / 200, moves: 2, writeTimeout: 5 * time.Minute}
 			}
 			moveUsed(t, clusterSite(t, c), scale)
 		})
@@ -274,7 +278,10 @@ func startWatched(t *testing.T, s *site, scale movedScale) *watched {
 				}
 				n := w.written[key].Add(1)
 				began := time.Now()
-				if _, err := s.namespaces[i%len(s.namespaces)].KV.Put(t.Context(), fmt.Sprintf("watched/%d", key), fmt.Append(nil, n), nil); err != nil {
+				call, cancel := context.WithTimeout(t.Context(), scale.writeTimeout)
+				_, err := s.namespaces[i%len(s.namespaces)].KV.Put(call, fmt.Sprintf("watched/%d", key), fmt.Append(nil, n), nil)
+				cancel()
+				if err != nil {
 					w.failed <- fmt.Errorf("write %d of key %d: %w", n, key, err)
 					return
 				}
