@@ -67,7 +67,7 @@ func Start(ctx context.Context, cfg Config, st *store.Store, markers Markers, re
 	env.engine.Gate.Open()
 
 	for _, run := range []func(context.Context){
-		h.retireFailed, h.watchForHalts,
+		h.retireFailed, h.retrySaveMissing, h.watchForHalts,
 		h.settleDeposed, h.runEarlyElections, h.watchForStalls,
 		h.boundLogs, h.repairLogs,
 		h.maintain, h.reclaimSpace, h.expireLeases,

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -43,6 +45,8 @@ type markers struct {
 	known map[string]bool
 	// missing has the indexes from NoteMissingEntry, by key.
 	missing sync.Map
+	// failingNotes is how many more calls of NoteMissingEntry fail.
+	failingNotes atomic.Int32
 	// unmarkErr makes UnmarkReplica fail.
 	unmarkErr error
 }
@@ -72,6 +76,9 @@ func (m *markers) DistrustReplica(shard shards.ShardID, replica uint64) error {
 }
 
 func (m *markers) NoteMissingEntry(shard shards.ShardID, replica, index uint64) error {
+	if m.failingNotes.Add(-1) >= 0 {
+		return syscall.ENOSPC
+	}
 	m.missing.Store(m.key(shard, replica), index)
 	return nil
 }

@@ -2,6 +2,7 @@ package host
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
 	"github.com/flotillakv/flotilla/shards"
@@ -31,6 +32,8 @@ type missingEntries struct {
 	index uint64
 	// silentUntil is zero if the heartbeat arrived before the replica last started.
 	silentUntil time.Time
+	// unsaved is set while the index could not be written to disk.
+	unsaved atomic.Bool
 }
 
 // forbids reports whether the replica must ignore a message.
@@ -91,11 +94,44 @@ func (su *supervisor) noteMissing(s *shard, known *missingEntries, index uint64)
 	if known != nil {
 		index = max(index, known.index)
 	}
-	if !s.missing.CompareAndSwap(known, &missingEntries{index, time.Now().Add(silentTimeouts * su.cfg.ElectionTimeout)}) {
+	missing := &missingEntries{index: index, silentUntil: time.Now().Add(silentTimeouts * su.cfg.ElectionTimeout)}
+	if s.missing.CompareAndSwap(known, missing) {
+		su.saveMissing(s, missing)
+	}
+}
+
+// saveMissing writes the index to disk. If that fails, for example on a full disk, retrySaveMissing tries again.
+func (su *supervisor) saveMissing(s *shard, missing *missingEntries) {
+	err := su.markers.NoteMissingEntry(s.id, s.replicaID, missing.index)
+	failedBefore := missing.unsaved.Swap(err != nil)
+	if err == nil {
 		return
 	}
-	if err := su.markers.NoteMissingEntry(s.id, s.replicaID, index); err != nil {
-		s.logger().Error("cannot record that the replica lacks entries", "err", err)
+	if !failedBefore {
+		s.logger().Error("cannot record that the replica lacks entries, and will keep trying", "err", err)
+	}
+	select {
+	case su.saveFailed <- struct{}{}:
+	default:
+	}
+}
+
+// retrySaveMissing repeats the failed writes of saveMissing once per election timeout, until ctx is done.
+func (su *supervisor) retrySaveMissing(ctx context.Context) {
+	var retry <-chan time.Time
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-su.saveFailed:
+			retry = time.After(su.cfg.ElectionTimeout)
+		case <-retry:
+			for _, s := range su.running() {
+				if missing := s.missing.Load(); missing != nil && missing.unsaved.Load() {
+					su.saveMissing(s, missing)
+				}
+			}
+		}
 	}
 }
 

@@ -102,6 +102,13 @@ func TestRestoredMajorityCatchesUpFromTheLeaderThatKeptRunning(t *testing.T) {
 // The leader and a restored replica were the only two that had a write. The leader fails after its heartbeat has revealed that. Even if
 // the restored replica restarts, it must not form a quorum with the lagging third replica.
 func TestRestoredReplicaRemembersMissingEntriesAfterARestart(t *testing.T) {
+	for name, failures := range map[string]int32{"the disk works": 0, "the disk is full at first": 2} {
+		t.Run(name, func(t *testing.T) { testMissingEntriesAfterARestart(t, failures) })
+	}
+}
+
+func testMissingEntriesAfterARestart(t *testing.T, failedWrites int32) {
+	t.Helper()
 	fakeclock.Test(t, func(t *testing.T) {
 		g := newGroup(t, host.Config{})
 		n1, _, _ := g.three()
@@ -120,9 +127,12 @@ func TestRestoredReplicaRemembersMissingEntriesAfterARestart(t *testing.T) {
 		g.stop("02")
 		require.NoError(t, os.RemoveAll(dir))
 		require.NoError(t, os.CopyFS(dir, os.DirFS(old)))
+		markers := g.members["02"].markers
+		markers.failingNotes.Store(failedWrites)
 		start("02", 2)
 		require.Eventually(t, func() bool { leader, _ := n1.Leader(dataShard); return leader == "" }, waitMax, 10*time.Millisecond)
 		g.stop("01")
+		require.Eventually(t, func() bool { return markers.MissingEntry(dataShard, 2) > 0 }, waitMax, 10*time.Millisecond)
 		g.stop("02")
 
 		n2, n3 := start("02", 2), start("03", 3)

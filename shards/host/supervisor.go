@@ -37,6 +37,8 @@ type supervisor struct {
 	// failed receives the replicas that have become lost, halted or damaged. Its buffer is large enough for all replicas of the
 	// node.
 	failed chan *shard
+	// saveFailed wakes retrySaveMissing.
+	saveFailed chan struct{}
 	// loaded counts the replicas that the engine has not unloaded yet.
 	loaded atomic.Int64
 
@@ -52,7 +54,7 @@ type replicaKey struct{ shard, replica uint64 }
 
 func newSupervisor(env *environment, markers Markers, l *leadership, newShard func(shards.ShardID, uint64) *shard) *supervisor {
 	return &supervisor{
-		environment: env, markers: markers, leadership: l, newShard: newShard, failed: make(chan *shard, 1024),
+		environment: env, markers: markers, leadership: l, newShard: newShard, failed: make(chan *shard, 1024), saveFailed: make(chan struct{}, 1),
 		damaged: make(map[shards.ShardID]*shard), distrusted: make(map[replicaKey]bool),
 	}
 }

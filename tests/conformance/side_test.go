@@ -109,8 +109,7 @@ func dataDir(t *testing.T, name string) string {
 	return filepath.Join(t.TempDir(), name)
 }
 
-// callTimeout only detects a hang. One context covers all calls of a test, which can be thousands, and they share the CPUs with
-// other packages' tests.
+// callTimeout only detects a hang. One context covers all calls of a test, and they share the CPUs with other packages' tests.
 const callTimeout = 5 * time.Minute
 
 func callContext(t *testing.T) context.Context {

@@ -50,7 +50,9 @@ func readChecked(path string) ([]byte, error) {
 const copySuffix = ".copy"
 
 // copiedNames are the files that have a copy.
-func copiedNames() []string { return []string{identityName, replicasName, startsName, directoryName} }
+func copiedNames() []string {
+	return []string{identityName, replicasName, startsName, missingName, directoryName}
+}
 
 // readOrCopy is readChecked, but falls back to the file's copy.
 func readOrCopy(dir, name string) (text []byte, err error) {

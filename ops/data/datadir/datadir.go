@@ -102,8 +102,7 @@ func (d *Dir) load(opts Options) (err error) {
 	if err := d.removeStaleCopies(); err != nil {
 		return err
 	}
-	d.missing.open(d.path)
-	if err := errors.Join(d.replicas.open(d.path), d.starts.open(d.path)); err != nil {
+	if err := errors.Join(d.replicas.open(d.path), d.starts.open(d.path), d.missing.open(d.path)); err != nil {
 		return err
 	}
 	repaired, err := d.Scrub()

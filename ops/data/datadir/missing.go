@@ -19,6 +19,8 @@ type missingEntries struct {
 	// mu guards the following fields, and serializes writes.
 	mu   sync.Mutex
 	file missingFile
+	// exists is false in most directories, because the file is created only when it is needed.
+	exists bool
 	// synced is set while file is known to be on disk: there is none, or the last write of this process has succeeded.
 	synced bool
 }
@@ -33,10 +35,10 @@ type requiredIndex struct {
 	Index uint64 `json:"index"`
 }
 
-func (m *missingEntries) open(dir string) {
-	// A damaged file counts as empty. It has no copy to repair it from, and must not keep the node from starting.
+func (m *missingEntries) open(dir string) error {
 	found, err := readJSON(dir, missingName, "missing entries", &m.file)
-	m.dir, m.synced = dir, !found && err == nil
+	m.dir, m.exists, m.synced = dir, found, !found
+	return err
 }
 
 // write replaces the file. The caller must hold mu.
@@ -45,7 +47,7 @@ func (m *missingEntries) write(replicas []requiredIndex) error {
 	if err := writeJSON(m.dir, missingName, missingFile{replicas}); err != nil {
 		return fmt.Errorf("write the missing entries of the data directory: %w", err)
 	}
-	m.file.Replicas, m.synced = replicas, true
+	m.file.Replicas, m.exists, m.synced = replicas, true, true
 	return nil
 }
 

@@ -23,6 +23,8 @@ func (d *Dir) Scrub() (repaired []string, err error) {
 	defer d.replicas.mu.Unlock()
 	d.starts.mu.Lock()
 	defer d.starts.mu.Unlock()
+	d.missing.mu.Lock()
+	defer d.missing.mu.Unlock()
 	d.directoryMu.Lock()
 	defer d.directoryMu.Unlock()
 	// A node must be able to start on a full disk, and wait for free space.
@@ -79,6 +81,8 @@ func (d *Dir) inMemory(name string) any {
 		return replicasFile{Replicas: d.replicas.started}
 	case name == startsName && d.starts.file.FormatVersion != 0:
 		return d.starts.file
+	case name == missingName && d.missing.exists:
+		return d.missing.file
 	case name == directoryName && d.directory != nil:
 		return d.directory
 	default:

@@ -26,6 +26,7 @@ func used(t *testing.T) *Dir {
 	d := opened(t, t.TempDir())
 	require.NoError(t, d.NoteStart("first", ""))
 	require.NoError(t, d.MarkReplica(2, 4))
+	require.NoError(t, d.NoteMissingEntry(2, 4, 50))
 	require.NoError(t, d.SaveDirectory(&internalv1.Directory{}))
 	return d
 }
@@ -42,6 +43,23 @@ func TestRepairOfUnreadableFile(t *testing.T) {
 	require.NoError(t, os.Remove(path))
 	require.NoError(t, os.Symlink("/proc/self/mem", path)) // reading address 0 fails with EIO
 	require.Equal(t, []string{path}, opened(t, d.path).Repaired())
+}
+
+func TestMissingEntryIsNotForgottenIfItsFileIsDamaged(t *testing.T) {
+	t.Parallel()
+	d := used(t)
+	path := filepath.Join(d.path, missingName)
+	for _, damage := range []func(string) error{truncate, os.Remove} {
+		require.NoError(t, damage(path))
+		again := opened(t, d.path)
+		require.EqualValues(t, 50, again.MissingEntry(2, 4))
+		require.Equal(t, []string{path}, again.Repaired())
+	}
+
+	require.NoError(t, truncate(path))
+	require.NoError(t, truncate(path+copySuffix))
+	_, err := Open(d.path, Options{})
+	require.ErrorAs(t, err, new(*DamagedError))
 }
 
 func TestCopiedDirectoryIsStillDetectedAfterARepair(t *testing.T) {
