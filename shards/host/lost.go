@@ -211,8 +211,7 @@ func (su *supervisor) ElectableLogs() map[shards.ShardID]shards.LogProgress {
 	logs := make(map[shards.ShardID]shards.LogProgress)
 	for _, s := range su.running() {
 		if log := s.log.Load(); log != nil && s.status().MayVote() {
-			_, last := log.Range()
-			logs[s.id] = shards.LogProgress{End: log.Position(last), Applied: log.Position(s.replica.AppliedIndex())}
+			logs[s.id] = log.Progress(s.replica.AppliedIndex())
 		}
 	}
 	return logs

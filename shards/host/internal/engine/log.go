@@ -74,8 +74,15 @@ func (l *Log) CommitAtStart() uint64 {
 // Term returns the term of an entry.
 func (l *Log) Term(index uint64) (uint64, error) { return l.reader.Term(index) }
 
-// Position returns the term and index of an entry, or zero if the log lacks it.
-func (l *Log) Position(index uint64) shards.LogPosition {
+// Progress returns the positions of the last entry and of the applied one. The engine can apply a saved entry before it appears
+// in the log. The last entry is then reported as applied, because a peer that is given no position would not wait for this log.
+func (l *Log) Progress(applied uint64) shards.LogProgress {
+	_, last := l.Range()
+	return shards.LogProgress{End: l.position(last), Applied: l.position(min(applied, last))}
+}
+
+// position returns the term and index of an entry, or zero if the log lacks it.
+func (l *Log) position(index uint64) shards.LogPosition {
 	term, err := l.Term(index)
 	if err != nil {
 		return shards.LogPosition{}
