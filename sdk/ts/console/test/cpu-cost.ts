@@ -3,6 +3,12 @@ import assert from "node:assert/strict";
 import type { CDPSession, Page } from "playwright-core";
 import type { Cluster } from "./cluster.js";
 
+/**
+ * How many tabs of a page to measure together. A node's own usage can differ by 1% of a core between periods, which is as much as a
+ * tab may cost. That error is divided by the number of tabs.
+ */
+export const measuredTabs = 5;
+
 export interface CostOptions {
   /** Each round has two periods with running tabs, and two with paused tabs. */
   readonly rounds: number;

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { it, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Page } from "playwright-core";
-import { cpuCost } from "./cpu-cost.js";
+import { cpuCost, measuredTabs } from "./cpu-cost.js";
 import { cluster, open, setUp, slow } from "./rig.js";
 import { stock, work } from "./shop.js";
 
@@ -39,10 +39,14 @@ it("uses at most 1% of a CPU core on the node", slow, async (t) => {
   await work(cluster.client, AbortSignal.timeout(15_000));
   const over = [];
   for (const address of addresses) {
-    const page = await show(t, address);
-    await page.getByRole("heading", { level: 1 }).waitFor();
-    const { baseline, perTab } = await cpuCost(cluster, [page], { rounds: 2, period: changeKey });
-    await page.close();
+    const tabs = [];
+    for (let i = 0; i < measuredTabs; i++) {
+      const tab = await show(t, address);
+      await tab.getByRole("heading", { level: 1 }).waitFor();
+      tabs.push(tab);
+    }
+    const { baseline, perTab } = await cpuCost(cluster, tabs, { rounds: 1, period: changeKey });
+    await Promise.all(tabs.map((tab) => tab.close()));
     t.diagnostic(`${address}: ${perTab.toFixed(2)} % above a baseline of ${baseline.toFixed(2)} %`);
     over.push(...(perTab > 1 ? [address] : []));
   }

@@ -3,7 +3,7 @@ import { describe, it, type TestContext } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import type { Page } from "playwright-core";
 import { Cluster } from "./cluster.js";
-import { cpuCost } from "./cpu-cost.js";
+import { cpuCost, measuredTabs } from "./cpu-cost.js";
 import { answerWith, madeUp } from "./map-answers.js";
 import { cluster, firstView, inspect, open, press, setUp, slow } from "./rig.js";
 
@@ -15,22 +15,22 @@ async function assertQuick(t: TestContext, page: Page, what: string): Promise<vo
   assert.ok(ms <= 1000, `${ms} ms`);
 }
 
-/** assertCheap checks the CPU cost of each open map. With several tabs, that cost is measurable even on a busier node. */
-async function assertCheap(t: TestContext, of: Cluster, tabs: number): Promise<void> {
+/** assertCheap checks the CPU cost of each open map. */
+async function assertCheap(t: TestContext, of: Cluster): Promise<void> {
   const pages = [];
-  for (let i = 0; i < tabs; i++) {
+  for (let i = 0; i < measuredTabs; i++) {
     pages.push(await open(t, "#/map", { operator: true, of }));
     await pages[i]?.getByRole("heading", { name: "Cluster is healthy" }).waitFor({ timeout: 600_000 });
   }
   const { baseline, perTab } = await cpuCost(of, pages, { rounds: 3, period: () => setTimeout(10_000) });
-  t.diagnostic(`${baseline.toFixed(2)} % of a core with no map open, and ${perTab.toFixed(2)} % more for each of ${tabs}`);
+  t.diagnostic(`${baseline.toFixed(2)} % of a core with no map open, and ${perTab.toFixed(2)} % more for each map`);
   assert.ok(perTab <= 1, `${perTab} %`);
 }
 
 describe("the map of a large cluster", slow, () => {
   setUp({ nodes: 3 });
 
-  it("uses at most 1% of a CPU core on a node in a three-node cluster", (t) => assertCheap(t, cluster, 1));
+  it("uses at most 1% of a CPU core on a node in a three-node cluster", (t) => assertCheap(t, cluster));
 
   it("shows 100 nodes within a second, from a mock response", async (t) => {
     const page = await open(t, "#/tenants", { operator: true });
@@ -79,6 +79,6 @@ describe("the map of a large cluster", slow, () => {
     await inspect(page, "map-1000-shards");
     await t.test("first view", (t) => assertQuick(t, page, "1,000 shards"));
     await page.close();
-    await t.test("cost", (t) => assertCheap(t, large, 5));
+    await t.test("cost", (t) => assertCheap(t, large));
   });
 });
