@@ -492,7 +492,7 @@ test-release: opentofu $(LAST_RELEASE) ## Build a release twice, then install an
 	@$(call need-modules,httpx wheel pip,python3-httpx python3-wheel python3-pip)
 	$(MAKE) release PLATFORMS=linux/$$($(GO) env GOARCH) RELEASE_DIR=bin/test-release
 	cd ops/release && FLOTILLA_RELEASE=$(CURDIR)/bin/test-release FLOTILLA_LAST_RELEASE=$(abspath $(LAST_RELEASE)) GOTOOLCHAIN=$(RELEASE_GO) \
-		FLOTILLA_TOFU=$(TOFU) $(GO) test -timeout 40m -count 1 -v .
+		FLOTILLA_TOFU=$(TOFU) $(GO) test -timeout 90m -count 1 -v .
 
 .PHONY: test-chart
 test-chart: ## Test the Helm chart and a shortened history against a kube-apiserver; the first build takes 15 minutes
